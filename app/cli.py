@@ -154,7 +154,7 @@ def main() -> None:
 
 
 @cache
-def _tree() -> Any:
+def _command_tree() -> Any:
     """Builds the command tree, once per process."""
     return typer.main.get_command(app)
 
@@ -166,16 +166,16 @@ def run(arguments: Sequence[str]) -> int:
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
     try:
         with new_session(_command_name(command)):
-            for warning in repeated_option_warnings(_tree(), command):
+            for warning in repeated_option_warnings(_command_tree(), command):
                 note(f"Warning: {warning}")
-            result = _tree()(args=command, prog_name="tondo", standalone_mode=False)
+            result = _command_tree()(args=command, prog_name="tondo", standalone_mode=False)
         if result == INTERRUPTED:
             raise KeyboardInterrupt  # which typer had turned into an exit code
         return result if isinstance(result, int) else DONE
     except Exception as error:
         if debug:
             traceback.print_exc()
-        code = _report(error)
+        code = _report_error(error)
         return os.EX_TEMPFAIL if entry_point.is_background and is_transient(error) else code
     except KeyboardInterrupt:
         _print_error("interrupted", "")
@@ -184,7 +184,7 @@ def run(arguments: Sequence[str]) -> int:
 
 def _command_name(arguments: Sequence[str]) -> str:
     """Returns the command name in the arguments, such as ``tondo keys create``."""
-    words, group = ["tondo"], _tree()
+    words, group = ["tondo"], _command_tree()
     for word in arguments:
         if (group := getattr(group, "commands", {}).get(word)) is None:
             break
@@ -192,7 +192,7 @@ def _command_name(arguments: Sequence[str]) -> str:
     return " ".join(words)
 
 
-def _report(error: Exception) -> int:
+def _report_error(error: Exception) -> int:
     """Prints the error and its hint; returns the exit code."""
     if isinstance(error, typer.TyperException):
         return _report_usage_error(error)

@@ -24,7 +24,7 @@ _COLUMN_OR_QUOTED = re.compile(
     re.DOTALL,
 )
 _BAD_VALUE = re.compile(r"\b(?:KeyError|ValueError|Arrow[A-Z]\w+): .*", re.DOTALL)
-_FOREIGN_ERROR = re.compile(r"\b([A-Z]\w*(?:Error|Exception)|Arrow[A-Z]\w+): .*", re.DOTALL)
+_THIRD_PARTY_ERROR = re.compile(r"\b([A-Z]\w*(?:Error|Exception)|Arrow[A-Z]\w+): .*", re.DOTALL)
 
 
 def without_row_values(text: str) -> str:
@@ -35,7 +35,7 @@ def without_row_values(text: str) -> str:
 
 def without_any_values(text: str) -> str:
     """Redacts row values, quoted strings and third-party error text for the audit log."""
-    return _redact_quoted(_FOREIGN_ERROR.sub(r"\1", without_row_values(text)))
+    return _redact_quoted(_THIRD_PARTY_ERROR.sub(r"\1", without_row_values(text)))
 
 
 def _redact_quoted(text: str) -> str:

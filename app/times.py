@@ -11,12 +11,12 @@ from tondo.features.durations import CALENDAR, DAY, HOUR, MILLISECOND, MINUTE, S
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
-_DAY = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
-_ZONED_DAY = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
+_DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
+_UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
 _DURATION_HINT = "Use 7d, 6h, 30min, 90s or 250ms, for example."
-_LENGTH = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
-_PRESENT = range(10**15, 4 * 10**15)
+_DURATION_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
+_PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
@@ -42,7 +42,7 @@ def parse_time(text: str, zone: str | None = None) -> int:
     if _NUMBER.fullmatch(text):
         return _validate_year(check_microseconds(int(text)))
     try:
-        timestamp = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
+        timestamp = datetime.fromisoformat(_UTC_DATE_PATTERN.sub(r"\1T00:00:00Z", text))
     except ValueError:
         raise BadInput(f"{text!r} is not a time", "Format it as 2013-11-01T12:00:00Z.") from None
     if timestamp.tzinfo is None and zone:
@@ -57,13 +57,13 @@ def parse_time(text: str, zone: str | None = None) -> int:
 
 def check_microseconds(timestamp: int) -> int:
     """Validates and returns a timestamp. Raises BadInput if it does not appear to be in µs."""
-    if not is_duration(timestamp) and (date := _compact_date(str(timestamp))):
+    if not is_duration(timestamp) and (date := _parse_compact_date(str(timestamp))):
         raise BadInput(
             f"{timestamp} looks like a date, but a number is read as microseconds since 1970",
             f"Write {date.isoformat()}Z if it is UTC.",
         )
     for name, unit in (("seconds", SECOND), ("milliseconds", MILLISECOND)):
-        if int(timestamp) * unit in _PRESENT and not is_duration(timestamp):
+        if int(timestamp) * unit in _PLAUSIBLE_TIMESTAMPS and not is_duration(timestamp):
             raise BadInput(
                 f"{timestamp} looks like {name} since 1970, but a number is read as microseconds",
                 f"Write {format_time(timestamp * unit)}.",
@@ -71,7 +71,7 @@ def check_microseconds(timestamp: int) -> int:
     return timestamp
 
 
-def _compact_date(digits: str) -> datetime | None:
+def _parse_compact_date(digits: str) -> datetime | None:
     """Parses YYYYMMDD with optional hours, minutes and seconds, or returns None."""
     if len(digits) not in (8, 10, 12, 14) or not digits.startswith(("19", "20")):
         return None
@@ -87,7 +87,7 @@ def read_span(text: str) -> tuple[int, int]:
     FROM and UNTIL must be UTC dates or timestamps with a time zone. Raises BadInput if the format
     is invalid or the end is not after the start.
     """
-    if day := _DAY.fullmatch(text):
+    if day := _DATE_PATTERN.fullmatch(text):
         start = parse_time(f"{day[1]}Z")
         return start, start + DAY
     parts = text.split("/")
@@ -104,13 +104,13 @@ def read_span(text: str) -> tuple[int, int]:
 
 def _read_bound(text: str) -> int:
     """Parses a time into µs. A UTC date means its first microsecond."""
-    day = _DAY.fullmatch(text)
+    day = _DATE_PATTERN.fullmatch(text)
     return parse_time(f"{day[1]}Z" if day else text)
 
 
 def read_as_of(text: str) -> int:
     """Parses a time into µs. A UTC date means its last microsecond."""
-    return read_span(text)[1] - 1 if _DAY.fullmatch(text) else parse_time(text)
+    return read_span(text)[1] - 1 if _DATE_PATTERN.fullmatch(text) else parse_time(text)
 
 
 def _validate_year(timestamp: int) -> int:
@@ -129,7 +129,7 @@ def read_duration(text: str) -> int:
 
 def read_duration_or_zero(text: str) -> int:
     """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
-    match = _LENGTH.fullmatch(text.strip())
+    match = _DURATION_PATTERN.fullmatch(text.strip())
     if match is None:
         raise BadInput(f"{text!r} is not a duration", _DURATION_HINT)
     if (micros := int(match[1]) * _UNITS[match[2]]) > CALENDAR:

@@ -86,7 +86,7 @@ def is_multiple(number: float, of: float) -> bool:
     return 0.5 < ratio < math.inf and math.isclose(ratio, round(ratio), rel_tol=1e-13)
 
 
-def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]:
+def _operator_methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]:
     """Returns the normal and the reflected method for an operator."""
 
     def apply(a: Any, b: Any, other: Any) -> Any:
@@ -122,25 +122,25 @@ class _Arithmetic:
     __slots__ = ()
     __array_priority__ = -1.0  # above NumPy's scalars, which would drop the unit; below its arrays
 
-    __add__, __radd__ = _methods(_sum, operator.add)
-    __sub__, __rsub__ = _methods(_sum, operator.sub)
-    __mod__, __rmod__ = _methods(_sum, operator.mod)
-    __mul__, __rmul__ = _methods(_product, operator.mul)
-    __truediv__, __rtruediv__ = _methods(_quotient, operator.truediv)
-    __floordiv__, __rfloordiv__ = _methods(_quotient, operator.floordiv)
+    __add__, __radd__ = _operator_methods(_sum, operator.add)
+    __sub__, __rsub__ = _operator_methods(_sum, operator.sub)
+    __mod__, __rmod__ = _operator_methods(_sum, operator.mod)
+    __mul__, __rmul__ = _operator_methods(_product, operator.mul)
+    __truediv__, __rtruediv__ = _operator_methods(_quotient, operator.truediv)
+    __floordiv__, __rfloordiv__ = _operator_methods(_quotient, operator.floordiv)
     # NumPy's scalars also defer these operators to the duration, and `int` cannot handle them.
-    __lt__, __gt__ = _methods(_apply_without_unit, operator.lt)
-    __le__, __ge__ = _methods(_apply_without_unit, operator.le)
+    __lt__, __gt__ = _operator_methods(_apply_without_unit, operator.lt)
+    __le__, __ge__ = _operator_methods(_apply_without_unit, operator.le)
     __eq__, __ne__ = (
-        _methods(_apply_without_unit, operator.eq)[0],
-        _methods(_apply_without_unit, operator.ne)[0],
+        _operator_methods(_apply_without_unit, operator.eq)[0],
+        _operator_methods(_apply_without_unit, operator.ne)[0],
     )
-    __divmod__, __rdivmod__ = _methods(_apply_without_unit, divmod)
+    __divmod__, __rdivmod__ = _operator_methods(_apply_without_unit, divmod)
 
     def __hash__(self) -> int:
         return hash(plain(self))
 
-    __pow__ = _methods(_apply_without_unit, operator.pow)[0]
+    __pow__ = _operator_methods(_apply_without_unit, operator.pow)[0]
 
     def __neg__(self) -> Any:
         return _with_unit(-plain(self), _unit(self))

@@ -26,7 +26,7 @@ from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.providers.adapter import Adapter
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter, VertexClaude
 from tondo.genai_gateway.providers.gemini import GeminiAdapter, VertexGemini
-from tondo.genai_gateway.providers.openai import OpenAIAdapter, azure_address
+from tondo.genai_gateway.providers.openai import OpenAIAdapter, azure_path_builder
 from tondo.genai_gateway.providers.responses import ResponsesAdapter
 from tondo.genai_gateway.records.record import Recorder, RecordingLayer
 from tondo.genai_gateway.upstreams.addresses import validate_base_url
@@ -58,7 +58,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     clock = parts.clock
     upstreams = {private: HttpUpstream(private) for private in (False, True)}
     backends = {
-        p.name: _backend(p, upstreams[p.private], clock, config.minilm_folder)
+        p.name: _create_backend(p, upstreams[p.private], clock, config.minilm_folder)
         for p in config.providers
     }
     for route in config.routes.values():
@@ -80,7 +80,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         for upstream in upstreams.values():
             await upstream.close()
 
-    prompts = _prompts(config, parts.prompts, upstreams)
+    prompts = _open_prompts(config, parts.prompts, upstreams)
     gateway = Gateway(
         config.routes, handler, dispatch, clock, guardrail_layer, metering_layer, prompts
     )
@@ -89,7 +89,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     )
 
 
-def _prompts(
+def _open_prompts(
     config: GatewayConfig, store: PromptStore | None, upstreams: Mapping[bool, HttpUpstream]
 ) -> StoredPrompts | None:
     features = config.features
@@ -109,14 +109,14 @@ class _BackgroundTasks:
         self, allowance: Allowance, parts: GatewayParts, recording: RecordingLayer
     ) -> None:
         self._allowance = allowance
-        self._recorded = recording
+        self._recording = recording
         self._parts = parts
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Starts the tasks if they are not already running. Requires a running event loop."""
         if not self._tasks:
-            coroutines = (self._allowance.run(), self._every_second())
+            coroutines = (self._allowance.run(), self._run_periodically())
             self._tasks = [asyncio.create_task(each) for each in coroutines]
 
     async def stop(self) -> None:
@@ -127,14 +127,14 @@ class _BackgroundTasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks = []
-        self._recorded.write_due(is_final=True)
+        self._recording.write_due(is_final=True)
         await self._allowance.give_back()
         self._run_callbacks()
 
-    async def _every_second(self) -> None:
+    async def _run_periodically(self) -> None:
         while self._parts.every_second:
             await self._parts.clock.wait(1.0)
-            self._recorded.write_due()
+            self._recording.write_due()
             self._run_callbacks()
 
     def _run_callbacks(self) -> None:
@@ -142,7 +142,7 @@ class _BackgroundTasks:
             callback()
 
 
-def _backend(
+def _create_backend(
     config: ProviderConfig, upstream: HttpUpstream, clock: Clock, minilm_folder: str
 ) -> Backend:
     if config.schema == "echo":
@@ -154,7 +154,7 @@ def _backend(
     base_url = validate_base_url(config.base_url, config.private)
     secret = open_secret(config.secret)
     try:
-        adapter = _adapter(config, base_url)
+        adapter = _create_adapter(config, base_url)
         authentication = open_authentication(config, secret, clock)
     except ImportError as error:
         extra, library = "azure" if config.auth == "azure" else "aws", str(error.name)
@@ -165,7 +165,7 @@ def _backend(
     return RemoteBackend(adapter, upstream, base_url, clock, secret, config.headers, authentication)
 
 
-def _adapter(config: ProviderConfig, base_url: str) -> Adapter:
+def _create_adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "anthropic":
         return _claude_adapter(base_url)
     if config.schema == "converse":
@@ -177,7 +177,7 @@ def _adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "gemini":
         return VertexGemini() if base_url.endswith("/publishers/google/models") else GeminiAdapter()
     key_header = "api-key" if config.auth == "azure" else config.key_header
-    address = azure_address(base_url, config.api_version) if config.api_version else None
+    address = azure_path_builder(base_url, config.api_version) if config.api_version else None
     return OpenAIAdapter(
         base_url, config.max_tokens_field, key_header, address, config.reads_tokens
     )

@@ -10,11 +10,11 @@ from dataclasses import dataclass, replace
 
 from tondo.genai_gateway.conversation import NOTHING, Extra, Json
 
-_FIELDS = ("annotations", "citations")
+_CITATION_FIELDS = ("annotations", "citations")
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class WebCitation:
     """A citation of a web page, attached to the character range [start, end)."""
 
     url: str
@@ -22,7 +22,7 @@ class Page:
     start: int
     end: int
 
-    def after(self, length: int) -> Page:
+    def after(self, length: int) -> WebCitation:
         """Returns this citation with its range shifted right by ``length`` characters."""
         return replace(self, start=self.start + length, end=self.end + length)
 
@@ -42,25 +42,25 @@ class Page:
         return {"type": "web_search_result_location", **page}
 
 
-def pages_in(extra: Extra, length: int) -> Iterator[Page]:
+def parse_citations(extra: Extra, length: int) -> Iterator[WebCitation]:
     """Yields the web citations in a text part's extra fields. ``length`` is the text length."""
     for data in _object_list(extra, "citations"):
         if url := data.get("url") or data.get("source"):
-            yield Page(str(url), str(data.get("title") or ""), 0, length)
+            yield WebCitation(str(url), str(data.get("title") or ""), 0, length)
     for data in _object_list(extra, "annotations"):
         citation = data.get("url_citation") or data
         if data.get("type") == "url_citation" and isinstance(citation, dict) and "url" in citation:
             start, end = (
                 _index(citation.get(f"{name}_index"), length) for name in ("start", "end")
             )
-            yield Page(str(citation["url"]), str(citation.get("title") or ""), start, end)
+            yield WebCitation(str(citation["url"]), str(citation.get("title") or ""), start, end)
 
 
 def strip_citations(extra: Extra) -> Extra:
     """Removes citations from extra fields, since other models do not accept them as input."""
-    if not any(name in extra for name in _FIELDS):
+    if not any(name in extra for name in _CITATION_FIELDS):
         return extra
-    return {name: value for name, value in extra.items() if name not in _FIELDS} or NOTHING
+    return {name: value for name, value in extra.items() if name not in _CITATION_FIELDS} or NOTHING
 
 
 def is_translated(extra: Extra) -> bool:

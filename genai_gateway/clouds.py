@@ -26,8 +26,8 @@ from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 _RENEWAL_MARGIN = 4 * MINUTE
 _MIN_VALIDITY = 10 * SECOND
 _NEVER_EXPIRES = 2**63
-_BEDROCK = re.compile(r"(?:^|\.)(bedrock-[a-z-]+)\.([a-z0-9-]+)\.")
-_FOUNDRY = ".services.ai.azure.com"
+_BEDROCK_HOST = re.compile(r"(?:^|\.)(bedrock-[a-z-]+)\.([a-z0-9-]+)\.")
+_FOUNDRY_DOMAIN = ".services.ai.azure.com"
 _GOOGLE_SCOPES = ["https://www.googleapis.com/auth/cloud-platform"]
 
 _log = logging.getLogger("tondo.llm")
@@ -41,35 +41,35 @@ def open_authentication(
     Raises ConfigurationError for invalid settings, or ImportError if the cloud SDK is missing.
     """
     if provider.auth == "google":
-        return Tokens(_google_tokens(secret), clock)
+        return TokenAuthentication(_google_token_fetcher(secret), clock)
     if provider.auth == "aws" and secret.value:
-        key = Token({"authorization": f"Bearer {secret.value}"}, _NEVER_EXPIRES)
-        return Tokens(lambda: key, clock)
+        key = AccessToken({"authorization": f"Bearer {secret.value}"}, _NEVER_EXPIRES)
+        return TokenAuthentication(lambda: key, clock)
     if provider.auth == "aws":
         return _SigV4Authentication(provider.base_url)
     if provider.auth == "azure" and not secret.value:
-        return Tokens(_entra_tokens(provider.base_url), clock)
+        return TokenAuthentication(_entra_token_fetcher(provider.base_url), clock)
     return None
 
 
 @dataclass(frozen=True, slots=True)
-class Token:
+class AccessToken:
     """Authentication headers and their expiry time, in microseconds since the Unix epoch."""
 
     headers: Mapping[str, str] = field(repr=False)
     expires: int
 
 
-class Tokens(Authentication):
+class TokenAuthentication(Authentication):
     """Authenticates requests with access tokens obtained from ``fetch``.
 
     Tokens are refreshed in a background thread shortly before they expire.
     """
 
-    def __init__(self, fetch: Callable[[], Token], clock: Clock) -> None:
+    def __init__(self, fetch: Callable[[], AccessToken], clock: Clock) -> None:
         self._fetch = fetch
         self._clock = clock
-        self._token = Token({}, 0)
+        self._token = AccessToken({}, 0)
         self._renewal: asyncio.Task[UpstreamFailed | None] | None = None
 
     async def headers(self, url: str, body: bytes) -> Mapping[str, str]:
@@ -94,13 +94,13 @@ class Tokens(Authentication):
         try:
             self._token = await asyncio.to_thread(self._fetch)
         except Exception as error:
-            return _no_credentials(error)
+            return _credentials_error(error)
         finally:
             self._renewal = None
         return None
 
 
-def _no_credentials(reason: Exception) -> UpstreamFailed:
+def _credentials_error(reason: Exception) -> UpstreamFailed:
     """Logs the cause for the operator and returns a generic error for the client."""
     _log.error("no credentials for a provider: %s: %s", type(reason).__name__, reason)
     return UpstreamFailed(
@@ -110,7 +110,7 @@ def _no_credentials(reason: Exception) -> UpstreamFailed:
     )
 
 
-def _google_tokens(key: Secret) -> Callable[[], Token]:
+def _google_token_fetcher(key: Secret) -> Callable[[], AccessToken]:
     """Returns a function that fetches Vertex AI access tokens with a service account key.
 
     Without a key, Google's library looks for credentials in ``GOOGLE_APPLICATION_CREDENTIALS``, in
@@ -132,7 +132,7 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
                 "Point secret to the account's JSON key file, or remove auth to use an API key.",
             ) from None
 
-    def fetch() -> Token:
+    def fetch() -> AccessToken:
         nonlocal credentials
         if credentials is None:
             credentials, _ = google.auth.default(_GOOGLE_SCOPES)
@@ -141,12 +141,12 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
         credentials.apply(headers)
         # Google's library returns a naive datetime in UTC.
         expires = credentials.expiry.replace(tzinfo=UTC).timestamp()
-        return Token(headers, int(expires * SECOND))
+        return AccessToken(headers, int(expires * SECOND))
 
     return fetch
 
 
-def _entra_tokens(base_url: str) -> Callable[[], Token]:
+def _entra_token_fetcher(base_url: str) -> Callable[[], AccessToken]:
     """Returns a function that fetches Entra ID access tokens.
 
     Uses workload identity if ``AZURE_FEDERATED_TOKEN_FILE`` is set, client credentials from the
@@ -158,7 +158,7 @@ def _entra_tokens(base_url: str) -> Callable[[], Token]:
     # Azure Government and Azure China use separate domains.
     tld = host.rpartition(".")[2]
     scope = f"https://cognitiveservices.azure.{tld if tld in ('us', 'cn') else 'com'}/.default"
-    if host.endswith(_FOUNDRY):
+    if host.endswith(_FOUNDRY_DOMAIN):
         scope = "https://ai.azure.com/.default"
     # The operator configured the authority, so skip validating it with Microsoft.
     options: dict[str, Any] = {"disable_instance_discovery": True}
@@ -170,9 +170,9 @@ def _entra_tokens(base_url: str) -> Callable[[], Token]:
     else:
         credential = identity.ManagedIdentityCredential(client_id=os.environ.get("AZURE_CLIENT_ID"))
 
-    def fetch() -> Token:
+    def fetch() -> AccessToken:
         token = credential.get_token(scope)
-        return Token({"authorization": f"Bearer {token.token}"}, token.expires_on * SECOND)
+        return AccessToken({"authorization": f"Bearer {token.token}"}, token.expires_on * SECOND)
 
     return fetch
 
@@ -199,7 +199,7 @@ class _SigV4Authentication(Authentication):
             # Use a thread, because refreshing expired role credentials blocks.
             keys = await asyncio.to_thread(self._keys)
         except Exception as error:
-            raise _no_credentials(error) from None
+            raise _credentials_error(error) from None
         self._token = Secret(keys.token or "")
         request = AWSRequest("POST", url, data=body)
         SigV4Auth(keys, self._service, self._region).add_auth(request)
@@ -220,7 +220,7 @@ class _SigV4Authentication(Authentication):
 
 def _bedrock_service_and_region(host: str) -> tuple[str, str]:
     """Returns the SigV4 service name and region for a Bedrock host."""
-    match = _BEDROCK.search(host)
+    match = _BEDROCK_HOST.search(host)
     if match:
         service, region = match.groups()
         return "bedrock" if service.startswith("bedrock-runtime") else service, region

@@ -76,22 +76,22 @@ class GatewayConfig:
 def read_config(data: Any) -> GatewayConfig:
     """Parses and validates a gateway configuration. Raises ConfigurationError if invalid."""
     try:
-        return _read(Fields(data, "the gateway's configuration"))
+        return _parse_config(Fields(data, "the gateway's configuration"))
     except BadRequest as error:
         raise ConfigurationError(error.what, error.hint) from None
 
 
-def _read(fields: Fields) -> GatewayConfig:
+def _parse_config(fields: Fields) -> GatewayConfig:
     fields.where = ""
-    folder = _folder(fields, "minilm_folder")
+    folder = _parse_directory(fields, "minilm_folder")
     config = GatewayConfig(
-        providers=tuple(_provider(name, f) for name, f in fields.named("providers")),
-        routes={name: _route(name, f) for name, f in fields.named("models")},
+        providers=tuple(_parse_provider(name, f) for name, f in fields.named("providers")),
+        routes={name: _parse_route(name, f) for name, f in fields.named("models")},
         policies={name: read_policy(name, f, folder) for name, f in fields.named("policies")},
         prices={name: read_price(f) for name, f in fields.named("prices")},
-        projects={name: _project(f) for name, f in fields.named("projects")},
+        projects={name: _parse_project_limits(f) for name, f in fields.named("projects")},
         max_body_bytes=fields.integer("max_body_bytes", least=1_000) or 8 * 1024 * 1024,
-        features=_features(fields.inner("features", {})),
+        features=_parse_features(fields.inner("features", {})),
         traces=fields.text("traces", ""),
         replicas=fields.integer("replicas", least=1) or 1,
         minilm_folder=folder,
@@ -101,7 +101,7 @@ def _read(fields: Fields) -> GatewayConfig:
     return config
 
 
-def _folder(fields: Fields, name: str) -> str:
+def _parse_directory(fields: Fields, name: str) -> str:
     folder = fields.text(name, "")
     # Each replica has its own working directory.
     if folder and not Path(folder).expanduser().is_absolute():
@@ -109,7 +109,7 @@ def _folder(fields: Fields, name: str) -> str:
     return folder
 
 
-def _provider(name: str, fields: Fields) -> ProviderConfig:
+def _parse_provider(name: str, fields: Fields) -> ProviderConfig:
     config = ProviderConfig(
         name=name,
         schema=fields.text("schema"),
@@ -136,7 +136,7 @@ def _provider(name: str, fields: Fields) -> ProviderConfig:
     return config
 
 
-def _features(fields: Fields) -> FeaturesConfig | None:
+def _parse_features(fields: Fields) -> FeaturesConfig | None:
     if not fields.data:
         return None
     config = FeaturesConfig(
@@ -146,8 +146,8 @@ def _features(fields: Fields) -> FeaturesConfig | None:
     return config
 
 
-def _route(name: str, fields: Fields) -> Route:
-    targets = tuple(map(_target, fields.each("targets")))
+def _parse_route(name: str, fields: Fields) -> Route:
+    targets = tuple(map(_parse_target, fields.each("targets")))
     timeouts, retries = fields.inner("timeouts", {}), fields.inner("retries", {})
     route = Route(
         name=name,
@@ -159,8 +159,8 @@ def _route(name: str, fields: Fields) -> Route:
         ),
         retries=Retries(
             retries.integer("rounds", least=1) or 3,
-            _seconds(retries, "backoff_s", _RETRIES.backoff_s),
-            _seconds(retries, "longest_wait_s", _RETRIES.longest_wait_s),
+            _parse_seconds(retries, "backoff_s", _RETRIES.backoff_s),
+            _parse_seconds(retries, "longest_wait_s", _RETRIES.longest_wait_s),
         ),
         hedge_after_s=fields.number("hedge_after_s") or 0.0,
         policy=fields.text("policy", ""),
@@ -178,12 +178,12 @@ def _route(name: str, fields: Fields) -> Route:
     return route
 
 
-def _seconds(fields: Fields, name: str, default: float) -> float:
+def _parse_seconds(fields: Fields, name: str, default: float) -> float:
     seconds = fields.number(name)
     return default if seconds is None else seconds
 
 
-def _target(fields: Fields) -> Target:
+def _parse_target(fields: Fields) -> Target:
     lacks = frozenset(fields.items("lacks", []))
     if unknown := sorted(lacks - _CAPABILITIES):
         raise fields.wrong("lacks", f"one or more of {', '.join(sorted(_CAPABILITIES))}", unknown)
@@ -201,7 +201,7 @@ def _target(fields: Fields) -> Target:
     return target
 
 
-def _project(fields: Fields) -> ProjectLimits:
+def _parse_project_limits(fields: Fields) -> ProjectLimits:
     limits = ProjectLimits(
         usd_per_month=fields.number("usd_per_month") or 0.0,
         requests_per_minute=fields.integer("requests_per_minute", least=0) or 0,

@@ -76,7 +76,7 @@ class MiniLm:
         words = read_file(VOCABULARY, folder).decode().split()
         self.vocabulary = len(words)
         self._tokenizer = BertWordPieceTokenizer({word: n for n, word in enumerate(words)})
-        self._begin, self._end = words.index("[CLS]"), words.index("[SEP]")
+        self._cls_id, self._sep_id = words.index("[CLS]"), words.index("[SEP]")
         options = onnxruntime.SessionOptions()
         # More threads would busy-wait and compete with the event loop for CPU.
         options.intra_op_num_threads = 1
@@ -91,7 +91,7 @@ class MiniLm:
 
     def accepts_tokens(self, tokens: Sequence[int]) -> bool:
         """Checks that token IDs are in the vocabulary and have the start and end markers."""
-        has_markers = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._begin, self._end)
+        has_markers = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._cls_id, self._sep_id)
         return has_markers and all(0 <= token < self.vocabulary for token in tokens)
 
     def embed(self, tokens: Sequence[int]) -> Array:
@@ -105,7 +105,9 @@ class MiniLm:
         chunks = [
             content[start : start + chunk_size] for start in range(0, len(content), chunk_size)
         ]
-        vectors = [self._embed([self._begin, *chunk, self._end]) * len(chunk) for chunk in chunks]
+        vectors = [
+            self._embed([self._cls_id, *chunk, self._sep_id]) * len(chunk) for chunk in chunks
+        ]
         mean = np.sum(vectors, axis=0)
         unit: Array = mean / np.linalg.norm(mean)
         return unit
@@ -145,7 +147,7 @@ class MiniLmBackend(Backend):
             model = open_minilm(self._folder)
         except ConfigurationError as error:
             raise UpstreamFailed(error.what, error.hint, retryable=False) from error
-        inputs = [_tokens(text, model) for text in request.inputs]
+        inputs = [_tokenize(text, model) for text in request.inputs]
         vectors = tuple(model.embed(tokens).tolist() for tokens in inputs)
         return EmbeddingAnswer(NAME, vectors, Usage(sum(map(len, inputs))))
 
@@ -153,13 +155,13 @@ class MiniLmBackend(Backend):
 def open_minilm(folder: str = "") -> MiniLm:
     """Returns the model, loading it once per process. Raises ConfigurationError."""
     with _load_lock:
-        return _open(folder)
+        return _load_cached_model(folder)
 
 
-_open = cache(MiniLm)
+_load_cached_model = cache(MiniLm)
 
 
-def _tokens(text: str | list[int], model: MiniLm) -> list[int]:
+def _tokenize(text: str | list[int], model: MiniLm) -> list[int]:
     if isinstance(text, list) and not model.accepts_tokens(text):
         raise token_ids_error(NAME)
     tokens = model.tokens(text) if isinstance(text, str) else text

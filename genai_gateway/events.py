@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from tondo.genai_gateway.citations import Page
+from tondo.genai_gateway.citations import WebCitation
 from tondo.genai_gateway.conversation import (
     NOTHING,
     Answer,
@@ -98,7 +98,7 @@ class Unknown:
 class Cited:
     """A choice's citations, with offsets from the start of its text."""
 
-    pages: tuple[Page, ...]
+    pages: tuple[WebCitation, ...]
     choice: int = 0
 
 
@@ -152,7 +152,7 @@ CONTENT = (TextDelta, ReasoningDelta, RefusalDelta, ToolStarted, ToolDelta, Unkn
 
 
 @dataclass(slots=True)
-class _Choice:
+class _ChoiceBuilder:
     text: list[str] = field(default_factory=list)
     reasoning: list[str] = field(default_factory=list)
     signed: list[Reasoning] = field(default_factory=list)
@@ -176,12 +176,12 @@ class _Choice:
             yield ToolCall(started.id, started.name, "".join(arguments), started.extra)
 
 
-class Fold:
+class StreamAccumulator:
     """Accumulates stream events into the equivalent non-streaming response."""
 
     def __init__(self) -> None:
         self._started = Started("", "", 0)
-        self._choices: dict[int, _Choice] = {}
+        self._choices: dict[int, _ChoiceBuilder] = {}
         self.usage: Usage | None = None
 
     def add(self, event: Event) -> None:
@@ -193,7 +193,7 @@ class Fold:
         elif isinstance(event, UsageReported):
             self.usage = event.usage
         elif not isinstance(event, (Unknown, Cited, Native)):
-            self._add_rare(event)
+            self._add_choice_event(event)
 
     def answer(self) -> Answer:
         """Returns the accumulated response. Unfinished choices default to reason ``stop``."""
@@ -206,12 +206,12 @@ class Fold:
         """Whether all choices have finished. False if none has started."""
         return bool(self._choices) and all(c.finished for c in self._choices.values())
 
-    def _choice(self, index: int) -> _Choice:
+    def _choice(self, index: int) -> _ChoiceBuilder:
         if index not in self._choices:
-            self._choices[index] = _Choice()
+            self._choices[index] = _ChoiceBuilder()
         return self._choices[index]
 
-    def _add_rare(
+    def _add_choice_event(
         self, event: ReasoningDelta | RefusalDelta | ToolStarted | ToolDelta | Finished
     ) -> None:
         choice = self._choice(event.choice)
@@ -232,7 +232,7 @@ class Fold:
 
 def fold(events: Iterable[Event]) -> Answer:
     """Combines stream events into a complete response."""
-    accumulator = Fold()
+    accumulator = StreamAccumulator()
     for event in events:
         accumulator.add(event)
     return accumulator.answer()

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from tondo.genai_gateway.conversation import Answer, ChatRequest, Usage
 from tondo.genai_gateway.events import Stream
 from tondo.genai_gateway.guardrails.placeholders import Vault
-from tondo.genai_gateway.guardrails.steps import Report
+from tondo.genai_gateway.guardrails.steps import GuardrailReport
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.upstreams.routing import Route, Target
 
-Complete = Callable[[], Awaitable[ChatRequest]]
+RequestCompleter = Callable[[], Awaitable[ChatRequest]]
 
 
 @dataclass(slots=True)
@@ -32,7 +32,7 @@ class Exchange:
     request: ChatRequest
     started: int
     headers: Mapping[str, str] = field(default_factory=dict)
-    complete: Complete | None = None
+    complete: RequestCompleter | None = None
     served: Target | None = None
     unpaid: list[tuple[Target, Usage | None]] = field(default_factory=list)
     attempts: int = 0
@@ -47,7 +47,7 @@ class Exchange:
     prompt: str = ""
     first_token: int = 0
     finished: int = 0
-    report: Report | None = None
+    report: GuardrailReport | None = None
     vault: Vault | None = None
 
 

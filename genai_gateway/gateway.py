@@ -22,10 +22,10 @@ from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.prompts.calling import PromptCall, StoredPrompts
 from tondo.genai_gateway.records.record import RecordingLayer
-from tondo.genai_gateway.surfaces.embeddings import embedding_data, read_embedding
+from tondo.genai_gateway.surfaces.embeddings import format_embedding_response, read_embedding
 from tondo.genai_gateway.surfaces.messages import MessagesSurface
 from tondo.genai_gateway.surfaces.registry import Endpoint
-from tondo.genai_gateway.surfaces.rerank import read_rerank, rerank_data
+from tondo.genai_gateway.surfaces.rerank import format_rerank_response, read_rerank
 from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.upstreams.dispatch import Dispatch
 from tondo.genai_gateway.upstreams.routing import Route
@@ -64,8 +64,8 @@ class Gateway:
         self.handler = handler
         self._dispatch = dispatch
         self._clock = clock
-        self._guarded = guardrails
-        self._metered = metering
+        self._guardrails = guardrails
+        self._metering = metering
         self._prompts = prompts
 
     def open(self, origin: RequestOrigin, request: ChatRequest) -> Exchange:
@@ -79,7 +79,7 @@ class Gateway:
             id=origin.id,
             surface=origin.endpoint.name,
             caller=caller,
-            route=self._route(caller, request.model),
+            route=self._resolve_route(caller, request.model),
             request=request,
             started=self._clock.now(),
             headers=origin.headers,
@@ -105,12 +105,12 @@ class Gateway:
         exchange = self.open(origin, ChatRequest(OPENAI_EMBEDDINGS, request.model, ()))
 
         async def embeddings() -> EmbeddingAnswer:
-            redacted = await self._guarded.embedding(exchange, request)
+            redacted = await self._guardrails.embedding(exchange, request)
             return await self._dispatch.embed(exchange, redacted)
 
         with self.handler.track(exchange):
-            answer = await self._metered.embed(exchange, request, embeddings)
-        return embedding_data(answer, request), exchange
+            answer = await self._metering.embed(exchange, request, embeddings)
+        return format_embedding_response(answer, request), exchange
 
     async def rerank(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
         """Handles a rerank request. Returns the response body and the exchange."""
@@ -118,20 +118,20 @@ class Gateway:
         exchange = self.open(origin, ChatRequest(RERANK, request.model, ()))
 
         async def ranking() -> RerankAnswer:
-            redacted = await self._guarded.embedding(exchange, request)
+            redacted = await self._guardrails.embedding(exchange, request)
             return await self._dispatch.rerank(exchange, redacted)
 
         with self.handler.track(exchange):
-            answer = await self._metered.embed(exchange, request, ranking)
-        return rerank_data(answer, request, exchange.id), exchange
+            answer = await self._metering.embed(exchange, request, ranking)
+        return format_rerank_response(answer, request, exchange.id), exchange
 
     async def count(self, origin: RequestOrigin, data: Json) -> Json:
         """Counts a request's input tokens, or estimates them if the provider cannot count."""
         request = MessagesSurface().read(data, count=True)
         exchange = self.open(origin, request)
         with self.handler.track(exchange):
-            await self._metered.count_request(origin.id, origin.caller)
-            redacted = await self._guarded.hidden(exchange)
+            await self._metering.count_request(origin.id, origin.caller)
+            redacted = await self._guardrails.hidden(exchange)
             return {"input_tokens": await self._dispatch.count(exchange.route, redacted)}
 
     def models(self, caller: Caller, endpoint: Endpoint, headers: Mapping[str, str]) -> Json:
@@ -142,7 +142,7 @@ class Gateway:
         anthropic = "anthropic-version" in headers
         describe = _anthropic_model if anthropic else _openai_model
         if endpoint.model:
-            name = self._route(caller, endpoint.model).name
+            name = self._resolve_route(caller, endpoint.model).name
             if not caller.may_use(name):
                 raise _forbidden_model_error(caller, name)
             return describe(name)
@@ -152,7 +152,7 @@ class Gateway:
         cursors = {"first_id": models[0]["id"], "last_id": models[-1]["id"]} if models else {}
         return {"data": models, "has_more": False, "first_id": None, "last_id": None, **cursors}
 
-    def _route(self, caller: Caller, model: str) -> Route:
+    def _resolve_route(self, caller: Caller, model: str) -> Route:
         route = self._routes.get(model)
         if route is None:
             names = sorted(name for name in self._routes if caller.may_use(name))

@@ -21,7 +21,12 @@ from tondo.genai_gateway.money.prices import USD
 from tondo.genai_gateway.problems import error_headers, limit_headers, status_of
 from tondo.genai_gateway.reading import parse_object
 from tondo.genai_gateway.surfaces.registry import Endpoint, resolve_endpoint, surface_for_errors
-from tondo.genai_gateway.surfaces.surface import NativeWriter, StreamWriter, Surface, native_answer
+from tondo.genai_gateway.surfaces.surface import (
+    NativeWriter,
+    StreamWriter,
+    Surface,
+    passthrough_response,
+)
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -31,7 +36,7 @@ Headers = list[tuple[bytes, bytes]]
 
 PREFIX = "/llm"
 _JSON = (b"content-type", b"application/json")
-_STREAM = [
+_STREAM_HEADERS = [
     (b"content-type", b"text/event-stream; charset=utf-8"),
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
@@ -85,7 +90,7 @@ class GatewayApp:
         close: Callable[[], Awaitable[None]],
     ) -> None:
         self._gateway = gateway
-        self._doorkeeper = doorkeeper
+        self._authenticator = doorkeeper
         self._max_body_bytes = max_body_bytes
         self._buffered_bytes = 0
         self._begin = begin
@@ -119,10 +124,10 @@ class GatewayApp:
 
     async def _handle(self, request: Request) -> None:
         scope = request.scope
-        endpoint = request.endpoint = resolve_endpoint(scope["method"], _path(scope))
+        endpoint = request.endpoint = resolve_endpoint(scope["method"], _relative_path(scope))
         if endpoint.kind == "health":
             return await _send_json(request, 200, b'{"status":"ok"}', [])
-        caller = request.caller = self._doorkeeper.admit(
+        caller = request.caller = self._authenticator.admit(
             request.headers.get("authorization", ""),
             request.headers.get("x-api-key", ""),
             request.headers.get("host", ""),
@@ -131,13 +136,13 @@ class GatewayApp:
         if endpoint.kind == "models":
             body = self._gateway.models(caller, endpoint, request.headers)
             return await _send_json(request, 200, orjson.dumps(body), [])
-        data = endpoint.read(request.headers, parse_object(await self._body(request)))
+        data = endpoint.read(request.headers, parse_object(await self._read_body(request)))
         headers = {n: request.headers[n] for n in _LAYER_HEADERS if n in request.headers}
         origin = request.origin = RequestOrigin(caller, request.id, endpoint, headers)
         watcher = _DisconnectWatcher(request.receive)
         try:
             if endpoint.kind == "chat":
-                await self._chat(request, origin, data)
+                await self._handle_chat(request, origin, data)
             else:
                 await self._handle_non_chat(request, origin, data)
         except asyncio.CancelledError:
@@ -159,7 +164,7 @@ class GatewayApp:
             body = await self._gateway.count(origin, data)
             await _send_json(request, 200, orjson.dumps(body), [])
 
-    async def _chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
+    async def _handle_chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
         surface, prompt_call = origin.endpoint.surface, None
         if type(data.get("prompt")) is dict:
             prompt_call = self._gateway.called(surface, data, origin.caller)
@@ -170,7 +175,7 @@ class GatewayApp:
         reply = await self._gateway.handler(exchange)
         # Responses may echo request fields, so use the original request, not the redacted one.
         if isinstance(reply, Answer):
-            body = native_answer(reply, surface.schema) or surface.answer(reply, original)
+            body = passthrough_response(reply, surface.schema) or surface.answer(reply, original)
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
             await self._stream(request, surface, surface.writer(original), exchange, reply)
@@ -189,7 +194,7 @@ class GatewayApp:
         events: list[Event] | None = await anext(stream)
         request.begun, is_first_batch = True, True
         try:
-            await _start(request, 200, [*_STREAM, *_exchange_headers(exchange)])
+            await _start_response(request, 200, [*_STREAM_HEADERS, *_exchange_headers(exchange)])
             while events is not None:
                 if is_first_batch and events:
                     is_first_batch = False
@@ -214,7 +219,7 @@ class GatewayApp:
         body = orjson.dumps(surface.problem(error, request.id))
         await _send_json(request, status_of(error), body, error_headers(error))
 
-    async def _body(self, request: Request) -> bytes:
+    async def _read_body(self, request: Request) -> bytes:
         """Reads the request body, enforcing the per-request and total size limits."""
         parts: list[bytes] = []
         size, message = 0, await request.receive()
@@ -253,7 +258,7 @@ class GatewayApp:
                 return
 
 
-def _path(scope: Scope) -> str:
+def _relative_path(scope: Scope) -> str:
     path: str = scope["path"]
     return path[len(PREFIX) :] if path.startswith(f"{PREFIX}/") else path
 
@@ -286,11 +291,13 @@ def _exchange_headers(exchange: Exchange) -> Headers:
 
 async def _send_json(request: Request, status: int, body: bytes, headers: Headers) -> None:
     request.begun = True
-    await _start(request, status, [_JSON, (b"content-length", b"%d" % len(body)), *headers])
+    await _start_response(
+        request, status, [_JSON, (b"content-length", b"%d" % len(body)), *headers]
+    )
     await request.send({"type": "http.response.body", "body": body})
 
 
-async def _start(request: Request, status: int, headers: Headers) -> None:
+async def _start_response(request: Request, status: int, headers: Headers) -> None:
     id_ = request.id.encode("latin-1", "replace")
     all_headers = [(b"x-request-id", id_), (b"request-id", id_), *headers]
     await request.send({"type": "http.response.start", "status": status, "headers": all_headers})
@@ -317,9 +324,9 @@ class _DisconnectWatcher:
             self._watcher.cancel()
 
     def _watch(self) -> None:
-        self._watcher = asyncio.create_task(self._cancel_when_gone())
+        self._watcher = asyncio.create_task(self._cancel_on_disconnect())
 
-    async def _cancel_when_gone(self) -> None:
+    async def _cancel_on_disconnect(self) -> None:
         while (await self._receive())["type"] != "http.disconnect":
             pass
         self.gone = True

@@ -168,7 +168,7 @@ class KeyAuthenticator:
         if self._anonymous is not None and host and _LOCAL_HOST.fullmatch(host) is None:
             message = f"host {host} is not allowed while access control is off"
             raise Forbidden(message, "Use localhost or 127.0.0.1, or set http.auth to on.")
-        key = _bearer(authorization) or api_key
+        key = _parse_bearer_token(authorization) or api_key
         caller = self._store.find(digest(key)) if key else None
         if caller is None:
             if self._anonymous is not None:
@@ -189,6 +189,6 @@ def digest(text: str) -> str:
     return hashlib.sha256(text.strip().encode()).hexdigest()
 
 
-def _bearer(authorization: str) -> str:
+def _parse_bearer_token(authorization: str) -> str:
     scheme, _, key = authorization.partition(" ")
     return key.strip() if scheme.lower() == "bearer" else ""

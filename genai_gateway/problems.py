@@ -67,7 +67,7 @@ def openai_problem(error: GatewayError, request_id: str) -> Json:
         "error": {
             "param": field or None,
             **upstream,
-            "message": _message(error),
+            "message": _format_message(error),
             "type": upstream.get("type") or type_,
             "code": upstream.get("code") or code,
             "request_id": request_id,
@@ -82,7 +82,7 @@ def anthropic_problem(error: GatewayError, request_id: str) -> Json:
         body |= {name: value for name, value in _upstream_error(error).items() if name != "code"}
     return {
         "type": "error",
-        "error": {**body, "message": _message(error)},
+        "error": {**body, "message": _format_message(error)},
         "request_id": request_id,
     }
 
@@ -131,5 +131,5 @@ def _upstream_error(error: GatewayError) -> Mapping[str, Any]:
     return {}
 
 
-def _message(error: GatewayError) -> str:
+def _format_message(error: GatewayError) -> str:
     return f"{error.what.rstrip('.')}. Hint: {error.hint}" if error.hint else error.what

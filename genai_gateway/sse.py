@@ -5,7 +5,7 @@ from __future__ import annotations
 from tondo.genai_gateway.errors import UpstreamFailed
 
 MAX_EVENT_BYTES = 16 * 1024 * 1024
-_RETURN = ord("\r")
+_CARRIAGE_RETURN = ord("\r")
 
 
 class EventParser:
@@ -30,19 +30,19 @@ class EventParser:
         if len(self._buffer) > MAX_EVENT_BYTES:
             raise UpstreamFailed("the upstream sent an event of more than 16 MiB")
         for line in lines:
-            if line.startswith(b"data: ") and line[-1] != _RETURN:
+            if line.startswith(b"data: ") and line[-1] != _CARRIAGE_RETURN:
                 # The fast path, for nearly every line that is not empty.
                 self._data.append(line[6:])
                 continue
             line = line.removesuffix(b"\r")
             if line:
-                self._field(line)
+                self._parse_field(line)
             elif self._data:
                 events.append((self._event, b"\n".join(self._data)))
                 self._event, self._data = b"", []
         return events
 
-    def _field(self, line: bytes) -> None:
+    def _parse_field(self, line: bytes) -> None:
         name, _, value = line.partition(b":")
         value = value.removeprefix(b" ")
         if name == b"data":
@@ -51,7 +51,7 @@ class EventParser:
             self._event = value
 
 
-def event_as_sent(name: bytes, data: bytes) -> bytes:
+def encode_raw_event(name: bytes, data: bytes) -> bytes:
     """Encodes a provider's event for forwarding. ``name`` may be empty."""
     if b"\n" in data:
         data = data.replace(b"\n", b"\ndata: ")

@@ -11,9 +11,9 @@ from tondo.genai_gateway.conversation import GEMINI as GEMINI_SCHEMA
 from tondo.genai_gateway.conversation import OPENAI_RESPONSES, Json, Usage
 from tondo.genai_gateway.reading import read_token_count
 
-Table = Mapping[str, tuple[str, ...]]
+UsageFieldPaths = Mapping[str, tuple[str, ...]]
 
-CHAT: Table = {
+CHAT: UsageFieldPaths = {
     "input": ("prompt_tokens",),
     "output": ("completion_tokens",),
     "cached": ("prompt_tokens_details", "cached_tokens"),
@@ -22,14 +22,14 @@ CHAT: Table = {
     "audio_output": ("completion_tokens_details", "audio_tokens"),
     "reasoning": ("completion_tokens_details", "reasoning_tokens"),
 }
-RESPONSES: Table = {
+RESPONSES: UsageFieldPaths = {
     "input": ("input_tokens",),
     "output": ("output_tokens",),
     "cached": ("input_tokens_details", "cached_tokens"),
     "cache_written": ("input_tokens_details", "cache_write_tokens"),
     "reasoning": ("output_tokens_details", "reasoning_tokens"),
 }
-ANTHROPIC: Table = {
+ANTHROPIC: UsageFieldPaths = {
     "input": ("input_tokens",),
     "output": ("output_tokens",),
     "cached": ("cache_read_input_tokens",),
@@ -38,13 +38,13 @@ ANTHROPIC: Table = {
     "reasoning": ("output_tokens_details", "thinking_tokens"),
     "searches": ("server_tool_use", "web_search_requests"),
 }
-GEMINI: Table = {
+GEMINI: UsageFieldPaths = {
     "input": ("promptTokenCount",),
     "output": ("candidatesTokenCount",),
     "cached": ("cachedContentTokenCount",),
     "reasoning": ("thoughtsTokenCount",),
 }
-CONVERSE: Table = {
+CONVERSE: UsageFieldPaths = {
     "input": ("inputTokens",),
     "output": ("outputTokens",),
     "cached": ("cacheReadInputTokens",),
@@ -54,31 +54,31 @@ CONVERSE: Table = {
 _REQUIRED_COUNTS = frozenset({"input", "output", "cached", "reasoning"})
 
 
-def openai_usage(data: Json, table: Table = CHAT) -> Usage:
+def openai_usage(data: Json, table: UsageFieldPaths = CHAT) -> Usage:
     """Parses token usage in one of OpenAI's schemas.
 
     Some servers bill reasoning that they count only in the total.
     """
-    usage = _read(data, table)
+    usage = _read_counts(data, table)
     unaccounted = read_token_count(data, "total_tokens") - usage["input"] - usage["output"]
     if usage["input"] and unaccounted > 0:
         usage["output"] += unaccounted
     return Usage(**usage)
 
 
-def openai_counts(usage: Usage, table: Table = CHAT) -> Json:
+def format_openai_usage(usage: Usage, table: UsageFieldPaths = CHAT) -> Json:
     """Formats token usage in one of OpenAI's schemas."""
     return {**_format_counts(usage, table, _REQUIRED_COUNTS), "total_tokens": usage.total}
 
 
 def anthropic_usage(data: Json) -> Usage:
     """Parses Anthropic's token usage, whose input count excludes cached tokens."""
-    usage = _read(data, ANTHROPIC)
+    usage = _read_counts(data, ANTHROPIC)
     usage["input"] += usage["cached"] + usage["cache_written"]
     return Usage(**usage)
 
 
-def anthropic_counts(usage: Usage) -> Json:
+def format_anthropic_usage(usage: Usage) -> Json:
     """Formats token usage in Anthropic's schema."""
     counts = _format_counts(usage, ANTHROPIC, _REQUIRED_COUNTS - {"reasoning"} | {"cache_written"})
     uncached = usage.input - usage.cached - usage.cache_written
@@ -87,7 +87,7 @@ def anthropic_counts(usage: Usage) -> Json:
 
 def gemini_usage(data: Json) -> Usage:
     """Parses Gemini's token usage, which counts reasoning and built-in tool results separately."""
-    usage = _read(data, GEMINI)
+    usage = _read_counts(data, GEMINI)
     usage["output"] += usage["reasoning"]
     usage["input"] += read_token_count(data, "toolUsePromptTokenCount")
     usage["audio_input"] = _modality_tokens(data, "promptTokensDetails", "AUDIO")
@@ -100,7 +100,7 @@ def gemini_usage(data: Json) -> Usage:
 
 def converse_usage(data: Json) -> Usage:
     """Parses Bedrock Converse token usage, whose input count excludes cached tokens."""
-    usage = _read(data, CONVERSE)
+    usage = _read_counts(data, CONVERSE)
     usage["input"] += usage["cached"] + usage["cache_written"]
     rows: Any = data.get("cacheDetails")
     long_ttl_rows = (row for row in rows or () if isinstance(row, dict) and row.get("ttl") == "1h")
@@ -122,7 +122,7 @@ def extract_usage(schema: str, body: Json) -> Usage | None:
     return openai_usage(data, RESPONSES if schema == OPENAI_RESPONSES else CHAT)
 
 
-def _read(data: Json, table: Table) -> dict[str, int]:
+def _read_counts(data: Json, table: UsageFieldPaths) -> dict[str, int]:
     return {name: read_token_count(data, *path) for name, path in table.items()}
 
 
@@ -133,7 +133,7 @@ def _modality_tokens(data: Json, name: str, modality: str) -> int:
     return sum(read_token_count(row, "tokenCount") for row in matches)
 
 
-def _format_counts(usage: Usage, table: Table, required: frozenset[str]) -> Json:
+def _format_counts(usage: Usage, table: UsageFieldPaths, required: frozenset[str]) -> Json:
     counts: Json = {}
     for name, path in table.items():
         count = getattr(usage, name)

@@ -79,7 +79,7 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     package, runtime = _load_model(model.find(model.digest), model.digest)
     name = f"{model.family}:{model.version}"
     scores = score_table(name, package, runtime, table)
-    if problem := package.manifest.answer.why_invalid(scores):
+    if problem := package.manifest.answer.validation_error(scores):
         raise DamagedData(
             f"{name} failed: {problem}",
             "Look for rows with missing or extreme values, or train a version that handles them.",

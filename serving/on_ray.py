@@ -27,15 +27,15 @@ from tondo.features.system.ray_internals import (
     with_fixed_version,
 )
 from tondo.serving.capacity.autoscaling import IMPORTANT_MODEL_METRIC, METRIC, ByBusyTime
-from tondo.serving.capacity.busy import BusyShare
+from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
     DEDICATED_PREFIX,
     NO_RESOURCES,
     SHARED,
-    Needs,
-    Own,
-    Whose,
+    DedicatedAppStatus,
+    ReplicaGroup,
+    ReplicaResources,
     path_of,
     route_of,
 )
@@ -54,7 +54,7 @@ from tondo.serving.web.shell import FastLane
 
 APP = "tondo"
 DEPLOYMENT = "Predictor"
-BuildReplica = Callable[[Whose], Replica]
+BuildReplica = Callable[[ReplicaGroup], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
 _DRAIN_TIMEOUT_S = 30
 """How long a stopping replica may take to drain. This matches the tier 4 deadline."""
@@ -69,7 +69,7 @@ _log = logging.getLogger("tondo.serving")
 class PredictorReplica:
     """The Serve deployment: each replica is a process with one predictor."""
 
-    def __init__(self, build: BuildReplica, place: Whose) -> None:
+    def __init__(self, build: BuildReplica, place: ReplicaGroup) -> None:
         log_as_json(_log)
         listen_on_own_address()
         enable_write_coalescing()
@@ -77,7 +77,7 @@ class PredictorReplica:
         self._replica.start()
         tune_interpreter()
         FastLane.open(self._replica.http)
-        self._busy = BusyShare()
+        self._busy = UtilizationMeter()
         self._started = SystemClock().now()
         self._catching_up: asyncio.Task[None] | None = None
 
@@ -165,7 +165,7 @@ class PredictorReplica:
 
 def deploy(
     build: BuildReplica,
-    places: Iterable[Whose] = (SHARED,),
+    places: Iterable[ReplicaGroup] = (SHARED,),
     *,
     are_asked: bool = True,
     replicas: int = 2,
@@ -176,7 +176,7 @@ def deploy(
     max_in_flight: int = 256,
     is_spread: bool = False,
     is_awaited: bool = True,
-    needs: Needs = NO_RESOURCES,
+    needs: ReplicaResources = NO_RESOURCES,
 ) -> None:
     """Creates or updates one Serve application per replica group.
 
@@ -209,7 +209,7 @@ def deploy(
     )
 
 
-def _options_for(needs: Needs) -> dict[str, Any]:
+def _options_for(needs: ReplicaResources) -> dict[str, Any]:
     """Returns a replica's Ray actor options. GPU replicas may also run on training nodes."""
     options: dict[str, Any] = {"label_selector": FOR_SERVING}
     if needs.gpus:
@@ -222,10 +222,12 @@ def _options_for(needs: Needs) -> dict[str, Any]:
     return options
 
 
-def _needs_in(options: Mapping[str, Any]) -> Needs:
+def _needs_in(options: Mapping[str, Any]) -> ReplicaResources:
     """Returns the resources requested in Ray actor options."""
     memory = round((options.get("memory") or 0) / 1e9, 6)
-    return Needs(options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory)
+    return ReplicaResources(
+        options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory
+    )
 
 
 def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict[str, Any]:
@@ -246,7 +248,9 @@ def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict
     return {"autoscaling_config": scaling, "graceful_shutdown_timeout_s": _DRAIN_TIMEOUT_S}
 
 
-def _target(deployment: Any, build: BuildReplica, group: Whose, are_asked: bool) -> serve.RunTarget:
+def _target(
+    deployment: Any, build: BuildReplica, group: ReplicaGroup, are_asked: bool
+) -> serve.RunTarget:
     route: str | None = path_of(group) or "/"
     if isinstance(group, str):
         # The replicas stay when only the route changes, and the model need not be loaded again.
@@ -282,7 +286,7 @@ def are_spread(groups: Iterable[int]) -> bool:
     return all(each["deployment_config"].get("max_replicas_per_node") for each in deployments)
 
 
-def own_replicas() -> dict[str, Own]:
+def own_replicas() -> dict[str, DedicatedAppStatus]:
     """The state of the dedicated replicas, by model."""
     applications = serve_applications().items()
     return {
@@ -292,16 +296,18 @@ def own_replicas() -> dict[str, Own]:
     }
 
 
-def _own(application: Mapping[str, Any]) -> Own:
+def _own(application: Mapping[str, Any]) -> DedicatedAppStatus:
     deployment = application["deployments"].get(DEPLOYMENT, {})
     replicas = deployment.get("replicas", ())
     options = deployment.get("deployment_config", {}).get("ray_actor_options") or {}
     running = sum(replica["state"] == "RUNNING" for replica in replicas)
     state = ApplicationStatus(application["status"]).value
-    return Own(state, running, application.get("route_prefix") is not None, _needs_in(options))
+    return DedicatedAppStatus(
+        state, running, application.get("route_prefix") is not None, _needs_in(options)
+    )
 
 
-def app_name(group: Whose) -> str:
+def app_name(group: ReplicaGroup) -> str:
     """The name of the Serve application for a tier, for a model, or for the shared models."""
     if isinstance(group, str):
         return f"{DEDICATED_PREFIX}{group}"
@@ -348,7 +354,7 @@ def take_inputs(
     Also returns the number of replicas that did not respond.
     """
     results: list[Any] = []
-    all_groups: list[Whose] = [*groups, *_with_dedicated()]
+    all_groups: list[ReplicaGroup] = [*groups, *_with_dedicated()]
     for group in all_groups:
         try:
             responses = _responses(group, "take_inputs")
@@ -375,7 +381,7 @@ def replica_statuses(
 
 def stop_answering(groups: Iterable[int], timeout_s: float = 10.0) -> None:
     """Makes all replicas reject new requests. Unreachable replicas are skipped."""
-    all_groups: list[Whose] = [*groups, *_with_dedicated()]
+    all_groups: list[ReplicaGroup] = [*groups, *_with_dedicated()]
     for group in all_groups:
         with suppress(Exception):
             _call(group, timeout_s, "stop_answering")
@@ -413,11 +419,11 @@ def _call_all(groups: Iterable[int], timeout_s: float, method: str, *args: objec
     return results
 
 
-def _call(group: Whose, timeout_s: float, method: str, *args: object) -> list[Any]:
+def _call(group: ReplicaGroup, timeout_s: float, method: str, *args: object) -> list[Any]:
     return list(_responses(group, method, *args).results(timeout_s=timeout_s))
 
 
-def _responses(group: Whose, method: str, *args: object) -> Any:
+def _responses(group: ReplicaGroup, method: str, *args: object) -> Any:
     """Broadcasts a call to a replica group and returns the pending responses."""
     return serve.get_deployment_handle(DEPLOYMENT, app_name(group)).broadcast(method, *args)
 

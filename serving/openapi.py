@@ -27,15 +27,15 @@ _SCALARS: Mapping[str, Schema] = {
     "float": {"type": ["number", "null"]},
     "time": {"type": ["string", "null"], "format": "date-time"},
 }
-_TEXT: Schema = {"type": "string"}
-_TEXTS: Schema = {"type": "object", "additionalProperties": _TEXT}
+_STRING: Schema = {"type": "string"}
+_STRING_MAP: Schema = {"type": "object", "additionalProperties": _STRING}
 _ANY_OBJECT: Schema = {"type": "object"}
 _TIME: Schema = {"type": "string", "format": "date-time"}
 
 
 def exact_object(**properties: Schema) -> Schema:
     """Returns the schema of an object with exactly these properties."""
-    return _record(properties, required=list(properties))
+    return _object_schema(properties, required=list(properties))
 
 
 def type_schema(dtype: str) -> Schema:
@@ -51,23 +51,25 @@ def type_schema(dtype: str) -> Schema:
 def native_body(shape: RequestShape | None = None) -> Schema:
     """Returns the prediction or feature request schema; generic if ``shape`` is None."""
     if shape is None:
-        row = _record({"entities": _ANY_OBJECT, "request": _ANY_OBJECT})
+        row = _object_schema({"entities": _ANY_OBJECT, "request": _ANY_OBJECT})
         at: dict[str, Schema] = {"at": _TIME}
     else:
         parts = {"entities": shape.keys, "request": shape.fields}
         required = [name for name, fields in parts.items() if fields]
-        row = _record({name: _fields(fields) for name, fields in parts.items()}, required)
+        row = _object_schema(
+            {name: _fields_schema(fields) for name, fields in parts.items()}, required
+        )
         at = {"at": _TIME} if shape.replay else {}
     rows = {"type": "array", "items": row, "minItems": 1, "maxItems": MAX_ROWS}
     single = {**row, "properties": {**row["properties"], **at}}
-    return {"anyOf": [single, _record({"rows": rows, **at}, ["rows"])]}
+    return {"anyOf": [single, _object_schema({"rows": rows, **at}, ["rows"])]}
 
 
-def _fields(fields: Sequence[Field]) -> Schema:
+def _fields_schema(fields: Sequence[Field]) -> Schema:
     return exact_object(**{field.name: type_schema(field.dtype) for field in fields})
 
 
-def _record(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> Schema:
+def _object_schema(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> Schema:
     schema: dict[str, Any] = {
         "type": "object",
         "properties": dict(properties),
@@ -76,25 +78,25 @@ def _record(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> S
     return {**schema, "required": list(required)} if required else schema
 
 
-_DEGRADATION = _record(
+_DEGRADATION = _object_schema(
     {
         "level": {"type": "integer", "minimum": 0, "maximum": 4},
-        "features": _TEXTS,
+        "features": _STRING_MAP,
         "snapshot": _TIME,
-        "fallback": _TEXT,
-        "reason": _TEXT,
+        "fallback": _STRING,
+        "reason": _STRING,
     },
     ["level", "features"],
 )
 _NUMBER: Schema = {"type": ["number", "null"]}
 _NUMBERS: Schema = {"type": "array", "items": _NUMBER}
-_NAMED: Schema = {"type": "object", "additionalProperties": _NUMBER}
+_NUMBER_MAP: Schema = {"type": "object", "additionalProperties": _NUMBER}
 _CLASSES: Schema = {"type": "array", "items": {"type": ["string", "null"]}}
 _SHAPE: Schema = {"type": "array", "items": {"type": "integer", "minimum": 1}, "minItems": 1}
 _PARAMETERS: Schema = {"type": "object"}
-_TENSOR = _record(
+_TENSOR = _object_schema(
     {
-        "name": _TEXT,
+        "name": _STRING,
         "datatype": {"enum": [*DATATYPES, TEXT]},
         "shape": _SHAPE,
         "data": {"type": "array", "items": {}},
@@ -110,7 +112,7 @@ REQUESTS: Mapping[str, Schema] = {
     "infer": {
         "type": "object",
         "properties": {
-            "id": _TEXT,
+            "id": _STRING,
             "inputs": {"type": "array", "items": _TENSOR, "minItems": 1},
             "outputs": {"type": "array", "items": exact_object(name={"enum": list(OUTPUTS)})},
             "parameters": _PARAMETERS,
@@ -120,7 +122,7 @@ REQUESTS: Mapping[str, Schema] = {
 }
 """The request bodies, by operation."""
 
-_MODEL = exact_object(family=_TEXT, version={"type": "integer"}, arm=_TEXT)
+_MODEL = exact_object(family=_STRING, version={"type": "integer"}, arm=_STRING)
 _PARTS = {"parts": {"type": "object", "additionalProperties": _MODEL}}
 _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
@@ -128,12 +130,12 @@ _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 def prediction_schema(answer: Answer | None = None) -> Schema:
     """Returns the prediction response schema; generic if ``answer`` is None."""
     has_classes = answer is None or answer.kind == "classes"
-    return _record(
+    return _object_schema(
         {
-            "predictions": {"type": "array", "items": _prediction(answer)},
+            "predictions": {"type": "array", "items": _predicted_value_schema(answer)},
             "model": _MODEL,
             "degradation": _DEGRADATION,
-            "request_id": _TEXT,
+            "request_id": _STRING,
             **({"predicted_classes": _CLASSES} if has_classes else {}),
             **_PROVENANCE,
             **(_PARTS if answer is None else {}),  # a chain has no document of its own
@@ -142,48 +144,50 @@ def prediction_schema(answer: Answer | None = None) -> Schema:
     )
 
 
-def _prediction(answer: Answer | None) -> Schema:
+def _predicted_value_schema(answer: Answer | None) -> Schema:
     if answer is None:
-        return {"anyOf": [_NUMBER, _NAMED, _NUMBERS]}
+        return {"anyOf": [_NUMBER, _NUMBER_MAP, _NUMBERS]}
     if answer.is_single:
         return _NUMBER
     # A fallback may have other classes.
     return (
-        {**_NAMED, "properties": dict.fromkeys(answer.names, _NUMBER)} if answer.names else _NUMBERS
+        {**_NUMBER_MAP, "properties": dict.fromkeys(answer.names, _NUMBER)}
+        if answer.names
+        else _NUMBERS
     )
 
 
 RESPONSES: Mapping[str, Schema] = {
     "predict": prediction_schema(),
     "features": exact_object(
-        service=_TEXT,
+        service=_STRING,
         rows={
             "type": "array",
-            "items": _record(
-                {"values": _ANY_OBJECT, "states": _TEXTS, "provenance": _ANY_OBJECT},
+            "items": _object_schema(
+                {"values": _ANY_OBJECT, "states": _STRING_MAP, "provenance": _ANY_OBJECT},
                 ["values", "states"],
             ),
         },
         degradation=_DEGRADATION,
-        request_id=_TEXT,
+        request_id=_STRING,
     ),
     "events": _ANY_OBJECT,
     "models": exact_object(
         models={
             "type": "array",
-            "items": _record(
+            "items": _object_schema(
                 {
-                    "name": _TEXT,
+                    "name": _STRING,
                     "version": {"type": "integer"},
-                    "arm": _TEXT,
-                    "digest": _TEXT,
+                    "arm": _STRING,
+                    "digest": _STRING,
                     "loaded": {"type": "boolean"},
                     # Only for models in memory.
-                    "family": _TEXT,
+                    "family": _STRING,
                     "answer": _ANY_OBJECT,
-                    "service": _TEXT,
-                    "entities": _TEXTS,
-                    "request": _TEXTS,
+                    "service": _STRING,
+                    "entities": _STRING_MAP,
+                    "request": _STRING_MAP,
                 },
                 ["name", "version", "arm", "digest", "loaded"],
             ),
@@ -191,22 +195,24 @@ RESPONSES: Mapping[str, Schema] = {
     ),
     "health": exact_object(status={"const": "ok"}),
     "openapi": _ANY_OBJECT,
-    "server": exact_object(name=_TEXT, version=_TEXT, extensions={"type": "array", "items": _TEXT}),
+    "server": exact_object(
+        name=_STRING, version=_STRING, extensions={"type": "array", "items": _STRING}
+    ),
     "live": exact_object(live={"const": True}),
     "ready": exact_object(ready={"const": True}),
     "metadata": exact_object(
-        name=_TEXT,
-        versions={"type": "array", "items": _TEXT},
-        platform=_TEXT,
+        name=_STRING,
+        versions={"type": "array", "items": _STRING},
+        platform=_STRING,
         inputs={"type": "array", "items": _ANY_OBJECT},
         outputs={"type": "array", "items": _ANY_OBJECT},
     ),
-    "model_ready": exact_object(name=_TEXT, ready={"const": True}),
-    "infer": _record(
+    "model_ready": exact_object(name=_STRING, ready={"const": True}),
+    "infer": _object_schema(
         {
-            "model_name": _TEXT,
-            "model_version": _TEXT,
-            "id": _TEXT,
+            "model_name": _STRING,
+            "model_version": _STRING,
+            "id": _STRING,
             "parameters": _PARAMETERS,
             "outputs": {"type": "array", "items": _TENSOR},
         },
@@ -216,13 +222,13 @@ RESPONSES: Mapping[str, Schema] = {
 """The response bodies for status 200, by operation."""
 
 PROBLEM = exact_object(
-    type=_TEXT,
-    title=_TEXT,
+    type=_STRING,
+    title=_STRING,
     status={"type": "integer"},
-    detail=_TEXT,
-    hint=_TEXT,
-    request_id=_TEXT,
-    error=_TEXT,
+    detail=_STRING,
+    hint=_STRING,
+    request_id=_STRING,
+    error=_STRING,
 )
 
 
@@ -251,7 +257,7 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
                 continue
             path = path.replace("{model}", name).replace("{version}", str(model.version.version))
         operations = paths.setdefault(path, {})
-        operations[route.method.lower()] = _operation(route, requests, responses, path)
+        operations[route.method.lower()] = _build_operation(route, requests, responses, path)
     return {
         "openapi": "3.1.0",
         "info": {"title": f"Tondo: {name}" if name else "Tondo: predictions", "version": "1"},
@@ -260,12 +266,14 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
         "components": {
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer"}},
             "schemas": {"Problem": PROBLEM},
-            "responses": {str(status): _problem(title) for status, title in TITLES.items()},
+            "responses": {
+                str(status): _problem_response(title) for status, title in TITLES.items()
+            },
         },
     }
 
 
-def _operation(
+def _build_operation(
     route: Route, requests: Mapping[str, Schema], responses: Mapping[str, Schema], path: str
 ) -> dict[str, Any]:
     arguments = re.findall(r"{(\w+)}", path)
@@ -273,8 +281,11 @@ def _operation(
     operation: dict[str, Any] = {
         "operationId": operation_id,
         "summary": route.says,
-        "parameters": [_argument(name) for name in arguments],
-        "responses": {"200": _success_response(route.operation, responses), **_problems(route)},
+        "parameters": [_path_parameter(name) for name in arguments],
+        "responses": {
+            "200": _success_response(route.operation, responses),
+            **_error_responses(route),
+        },
     }
     if route.operation in ("predict", "features"):
         operation["parameters"].append(_EXPLAIN)
@@ -286,7 +297,7 @@ def _operation(
     return operation
 
 
-def _argument(name: str) -> dict[str, Any]:
+def _path_parameter(name: str) -> dict[str, Any]:
     schema = {"type": "string", "minLength": 1, "maxLength": MAX_ARGUMENT_LENGTH}
     return {"name": name, "in": "path", "required": True, "schema": schema}
 
@@ -303,7 +314,7 @@ def _extra_content(operation: str) -> dict[str, Any]:
     return {kind.decode(): {} for kind in _EXTRA_MEDIA_TYPES.get(operation, ())}
 
 
-def _problems(route: Route) -> dict[str, Any]:
+def _error_responses(route: Route) -> dict[str, Any]:
     """The error statuses that a route can return."""
     excluded = {405}
     if route.is_open:
@@ -318,6 +329,6 @@ def _problems(route: Route) -> dict[str, Any]:
     return {str(status): {"$ref": f"#/components/responses/{status}"} for status in possible}
 
 
-def _problem(title: str) -> dict[str, Any]:
+def _problem_response(title: str) -> dict[str, Any]:
     content = {_PROBLEM_JSON: {"schema": {"$ref": "#/components/schemas/Problem"}}}
     return {"description": title, "content": content}

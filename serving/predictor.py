@@ -108,7 +108,7 @@ _SUBPROCESS_WAIT_POOL = ThreadPoolExecutor(
     64, thread_name_prefix="tondo:apart", initializer=unpin_thread
 )
 """Threads that wait for models running in other processes. They use almost no CPU."""
-_LONG_US = 50_000
+_SLOW_CALL_US = 50_000
 """The latency (µs) below which a call is never checked for lateness."""
 
 
@@ -176,7 +176,7 @@ class Predictor:
             if fallback is None:
                 raise
             self._count_fallback(name, fallback.scored)
-            return self._fallback_answer(fallback, request_id, explain)
+            return self._fallback_response(fallback, request_id, explain)
         self.fallback_counts.by_model[name] += 1
         return response
 
@@ -265,7 +265,7 @@ class Predictor:
         scored = self._watched.call(name, model.check, model.score, rows, q)
         if scored.degradation.level and arm != SHADOW:
             self._check_degradation(name if arm == CURRENT else model_of(name), scored)
-        latency_us = self._elapsed(name, started)
+        latency_us = self._record_latency(name, started)
         version = on_arm(model.version, arm)
         self._log.record(
             PredictionEntry(request_id, version, model.plan, rows, now, scored, latency_us)
@@ -287,13 +287,13 @@ class Predictor:
         """Calls a model through its circuit breaker and records the latency."""
         started = perf_counter_ns()
         result = self._watched.call(name, check, work, *arguments)
-        self._elapsed(name, started)
+        self._record_latency(name, started)
         return result
 
-    def _elapsed(self, name: str, started: int) -> int:
+    def _record_latency(self, name: str, started: int) -> int:
         """Returns a call's latency (µs), and starts watching the model if it was slow."""
         latency_us = (perf_counter_ns() - started) // 1_000
-        if latency_us > _LONG_US:
+        if latency_us > _SLOW_CALL_US:
             self._watched.took(name, latency_us)
         return latency_us
 
@@ -311,7 +311,7 @@ class Predictor:
         self._metrics.count("tondo_degraded_total", level="4")
         self._metrics.count("tondo_fallbacks_total", reason=scored.degradation.reason)
 
-    def _fallback_answer(
+    def _fallback_response(
         self, fallback: FallbackAnswer, request_id: str, explain: bool
     ) -> dict[str, object]:
         version, scored, model = fallback.version, fallback.scored, fallback.model
@@ -351,7 +351,7 @@ class Predictor:
     def models(self) -> list[dict[str, object]]:
         """Lists the served models, including the request schema of those in memory."""
         return [
-            _description(name, desired, self._models.peek(desired.key))
+            _describe_model(name, desired, self._models.peek(desired.key))
             for name, desired in sorted(self._loaded.models.items())
             if desired.arm == CURRENT
         ]
@@ -495,7 +495,9 @@ def _features_row(plan: RequestShape, row: Served, q: int, explain: bool) -> dic
     return response
 
 
-def _description(name: str, desired: DesiredModel, model: LoadedModel | None) -> dict[str, object]:
+def _describe_model(
+    name: str, desired: DesiredModel, model: LoadedModel | None
+) -> dict[str, object]:
     description: dict[str, object] = {
         "name": name,
         "version": desired.version,

@@ -55,7 +55,7 @@ def _ready(predictor: Predictor, call: Call) -> Any:
     return messages.ServerReadyResponse(ready=not predictor.loaded.refused)
 
 
-def _server(predictor: Predictor, call: Call) -> Any:
+def _server_metadata(predictor: Predictor, call: Call) -> Any:
     return messages.ServerMetadataResponse(name="tondo", version="2")
 
 
@@ -80,7 +80,7 @@ def _infer(predictor: Predictor, call: Call) -> Any:
 OPERATIONS = {
     "ServerLive": ServedOperation("grpc_live", _live, is_open=True, is_cheap=True),
     "ServerReady": ServedOperation("grpc_ready", _ready, is_open=True, is_cheap=True),
-    "ServerMetadata": ServedOperation("grpc_server", _server, is_cheap=True),
+    "ServerMetadata": ServedOperation("grpc_server", _server_metadata, is_cheap=True),
     "ModelReady": ServedOperation("grpc_model_ready", _model_ready, is_cheap=True),
     "ModelMetadata": ServedOperation("grpc_metadata", _metadata, is_cheap=True),
     "ModelInfer": ServedOperation("grpc_infer", _infer),
@@ -126,7 +126,7 @@ class RpcServer:
 
     async def _handle(self, operation: ServedOperation, message: Any, context: Any) -> Any:
         """Serves an RPC, converting errors to gRPC status codes."""
-        call = _call(operation, message, context)
+        call = _to_http_call(operation, message, context)
         try:
             return await self._handler.handle(call)
         except Exception as error:
@@ -135,7 +135,7 @@ class RpcServer:
             await context.abort(code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (log_id,))
 
 
-def _call(operation: ServedOperation, message: Any, context: Any) -> Call:
+def _to_http_call(operation: ServedOperation, message: Any, context: Any) -> Call:
     """Converts a gRPC request to its HTTP equivalent."""
     name = getattr(message, "model_name", getattr(message, "name", ""))
     remaining_s = context.time_remaining()
@@ -171,9 +171,11 @@ def read_message(message: Any) -> InferRequest:
         )
     request = {
         "id": message.id,
-        "inputs": [_input(item, raw[i] if raw else None) for i, item in enumerate(message.inputs)],
+        "inputs": [
+            _tensor_to_dict(item, raw[i] if raw else None) for i, item in enumerate(message.inputs)
+        ],
         "outputs": [
-            {"name": item.name, "parameters": _parameters(item.parameters)}
+            {"name": item.name, "parameters": _parameters_to_dict(item.parameters)}
             for item in message.outputs
         ],
         "parameters": {"binary_data_output": bool(raw)},
@@ -211,7 +213,7 @@ def response_message(result: InferResult) -> Any:
     return message
 
 
-def _input(tensor: Any, raw: bytes | None) -> dict[str, Any]:
+def _tensor_to_dict(tensor: Any, raw: bytes | None) -> dict[str, Any]:
     data = {"name": tensor.name, "datatype": tensor.datatype, "shape": list(tensor.shape)}
     if raw is not None:
         return {**data, "parameters": {"binary_data_size": len(raw)}}
@@ -219,7 +221,7 @@ def _input(tensor: Any, raw: bytes | None) -> dict[str, Any]:
     return {**data, "data": list(getattr(tensor.contents, field_name))} if field_name else data
 
 
-def _parameters(parameters: Any) -> dict[str, Any]:
+def _parameters_to_dict(parameters: Any) -> dict[str, Any]:
     choices = (
         (name, item, item.WhichOneof("parameter_choice")) for name, item in parameters.items()
     )

@@ -17,7 +17,7 @@ from tondo.features.values.checks import set_fields
 
 _STEP_TYPES = ("Dataset", "Evaluation", "FittedModel", "Package", "RunContext")
 """Types used in step signatures, which are too slow to import just to define a model."""
-_NAMES: dict[Any, str] = {
+_TYPE_DESCRIPTIONS: dict[Any, str] = {
     Any: "a value",
     Expr: "an expression such as col('x')",
     NoneType: "None",
@@ -53,10 +53,10 @@ def check_argument(owner: str, name: str, value: Any, annotation: Any) -> None:
 
     A tuple annotation accepts any collection.
     """
-    if not _matches(value, annotation):
+    if not _matches_type(value, annotation):
         raise DefinitionError(
             f"{owner}: {name} cannot be {reprlib.repr(value)} ({type(value).__name__})",
-            f"Pass {_describe(annotation)}.",
+            f"Pass {_describe_type(annotation)}.",
         )
 
 
@@ -65,19 +65,20 @@ def _annotations(kind: type) -> dict[str, Any]:
     return get_type_hints(kind, localns=dict.fromkeys(_STEP_TYPES, Any))
 
 
-def _matches(value: Any, annotation: Any) -> bool:
+def _matches_type(value: Any, annotation: Any) -> bool:
     origin, parts = get_origin(annotation), get_args(annotation)
     if origin in (Union, UnionType):
-        return any(_matches(value, part) for part in parts)
+        return any(_matches_type(value, part) for part in parts)
     if origin is abc.Mapping:
         return isinstance(value, abc.Mapping) and all(
-            _matches(key, parts[0]) and _matches(item, parts[1]) for key, item in value.items()
+            _matches_type(key, parts[0]) and _matches_type(item, parts[1])
+            for key, item in value.items()
         )
     if origin is tuple:
         if isinstance(value, str | bytes) or not isinstance(value, abc.Collection):
             return False
         parts = parts[:1] * len(value) if parts[-1] is ... else parts
-        return len(value) == len(parts) and all(map(_matches, value, parts))
+        return len(value) == len(parts) and all(map(_matches_type, value, parts))
     if annotation is float:
         return isinstance(value, Real) and value == value  # not NaN, which no comparison catches
     if annotation is int:
@@ -87,12 +88,15 @@ def _matches(value: Any, annotation: Any) -> bool:
     return annotation is Any or isinstance(value, origin or annotation)
 
 
-def _describe(annotation: Any) -> str:
+def _describe_type(annotation: Any) -> str:
     origin, parts = get_origin(annotation), get_args(annotation)
     if origin in (Union, UnionType):
-        return " or ".join(map(_describe, parts))
+        return " or ".join(map(_describe_type, parts))
     if origin is abc.Mapping:
-        return f"a dict that maps each name to {_describe(parts[1])}"
+        return f"a dict that maps each name to {_describe_type(parts[1])}"
     if origin is tuple:
-        return f"a {'list' if ... in parts else 'pair'} in which each item is {_describe(parts[0])}"
-    return _NAMES.get(origin or annotation) or f"a {annotation.__name__} object"
+        return (
+            f"a {'list' if ... in parts else 'pair'} in which each item is "
+            f"{_describe_type(parts[0])}"
+        )
+    return _TYPE_DESCRIPTIONS.get(origin or annotation) or f"a {annotation.__name__} object"

@@ -29,20 +29,20 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     if scores.ndim == 1:
         rate, mean = labels.mean(), scores.mean()
         is_large = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
-        if is_large and _is_clearly_positive((scores - labels) * np.sign(mean - rate)):
+        if is_large and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
             yield f"Its probabilities average {mean:.3g}, but the test rate is {rate:.3g}. {_HINT}"
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
     classes = labels.astype(np.int64)
     losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY))
     constant = -np.log(np.bincount(classes)[classes] / len(classes))
-    if _is_clearly_positive(losses - constant):
+    if _is_significantly_positive(losses - constant):
         yield (
             f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than the "
             f"{constant.mean():.4f} of a constant. {_HINT}"
         )
 
 
-def _is_clearly_positive(values: Floats) -> bool:
+def _is_significantly_positive(values: Floats) -> bool:
     """Returns whether the mean is significantly above zero."""
     return bool(values.mean() > _STANDARD_ERRORS * values.std() / np.sqrt(len(values)))

@@ -41,7 +41,7 @@ FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text")
 SPOT = "tondo-spot"
 """The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
-_FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
+_FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
 _FIT_SETTINGS = ("half_life", "refit")
 
@@ -282,7 +282,7 @@ class CanvasModel:
             half_life=Any,
             refit=Any,
         )
-        if not _FAMILY.fullmatch(self.family):
+        if not _FAMILY_PATTERN.fullmatch(self.family):
             raise DefinitionError(
                 f"{self.family!r} is not a valid model family",
                 "Use project.problem in lower case.",
@@ -305,7 +305,7 @@ class CanvasModel:
                 raise DefinitionError(
                     f"{self.family} has no step {name!r}", did_you_mean(name, STEPS, "steps")
                 )
-        self._check_answer()
+        self._check_output_type()
         self._check_fitting()
         if not self.metric:
             object.__setattr__(self, "metric", self.kind.metrics[0])
@@ -335,7 +335,7 @@ class CanvasModel:
                 "Remove half_life, and shorten the training period instead.",
             )
 
-    def _check_answer(self) -> None:
+    def _check_output_type(self) -> None:
         """Checks that the output type, objective, label and group are compatible."""
         if self.answer and self.answer not in KINDS:
             raise DefinitionError(

@@ -19,7 +19,7 @@ from tondo.training.training_rows import concat_splits, recency_weights
 
 _SIGNIFICANCE = 0.05
 """The significance level for the comparison with a constant."""
-_ROUNDING = 1e-6
+_RELATIVE_TOLERANCE = 1e-6
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ def check_against_constant(
     rows alone do not rule out chance. They are None if the model was trained on those rows.
     """
     metric, answer = model.metric, dataset.answer
-    candidate = _predictions(answer, [dataset.test], test)
+    candidate = _combine_predictions(answer, [dataset.test], test)
     value = candidate.metric(metric)
     if value is None or not np.isfinite(test).any() or not np.isfinite(value):
         return ConstantCheck()  # the gates give the reason
@@ -67,7 +67,7 @@ def check_against_constant(
         return constant_scores(answer, metric, fitted.label, scored.label, weights)
 
     def reference(splits: Sequence[Split], scores: Floats) -> Predictions:
-        fixed = _predictions(answer, splits, scores)
+        fixed = _combine_predictions(answer, splits, scores)
         return _RandomGuesses(fixed.outcomes, answer) if metric == "f1" else fixed
 
     def lead(predictions: Predictions, other: Predictions) -> float:
@@ -87,7 +87,7 @@ def check_against_constant(
     baseline_name = (
         "random guessing" if isinstance(best_constant, _RandomGuesses) else "a constant prediction"
     )
-    if lead(candidate, best_constant) <= _ROUNDING * abs(baseline_score):
+    if lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
             f"{metric} {score_text(value)} is no better than the {score_text(baseline_score)} of "
             f"{baseline_name}"
@@ -101,7 +101,7 @@ def check_against_constant(
     validation_groups = jackknife_groups(model, dataset.validate.table)
     before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
     if (validation_scores := validation()) is not None and is_significant(
-        _predictions(answer, splits, np.concatenate([validation_scores, test])),
+        _combine_predictions(answer, splits, np.concatenate([validation_scores, test])),
         reference(splits, np.concatenate([before_refit, weighted])),
         np.concatenate([validation_groups + groups.max() + 1, groups]),
     ):
@@ -148,7 +148,7 @@ def _popularity_ranks(train_labels: Floats, labels: Floats, weights: Floats | No
     return ranks[indexes[len(train_labels) :]].astype(np.float64)
 
 
-def _predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:
+def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:
     """Combines the predictions for several splits, keeping their query groups separate."""
     queries = [
         split.group * len(splits) + number

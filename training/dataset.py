@@ -26,7 +26,7 @@ from tondo.training.package.manifest import column_data
 from tondo.training.package.own_code.values import frame_of_values, unexpanded_columns
 from tondo.training.pretrained import pretrained_file
 from tondo.training.spine import LABEL
-from tondo.training.trainers.settings import settings_of
+from tondo.training.trainers.settings import resolve_network_settings
 
 GROUP = "__group"
 """The name of the ranking group column in a split file."""
@@ -116,13 +116,13 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     table = read_frame(model, frame)
     labeled = table.filter(pc.is_valid(table.column(LABEL)))
     parts = split_rows(model, labeled)
-    columns = _columns(model, frame.plan, labeled, parts["train"])
+    columns = _select_columns(model, frame.plan, labeled, parts["train"])
     answer = _output_type(model, parts["train"])
     prepare = compile_table(frame.plan, columns)
     return Dataset(
         frame.plan,
         columns,
-        **{name: _split(model, answer, part, prepare(part)) for name, part in parts.items()},
+        **{name: _build_split(model, answer, part, prepare(part)) for name, part in parts.items()},
         unlabelled=table.num_rows - labeled.num_rows,
         outside=labeled.num_rows - sum(part.num_rows for part in parts.values()),
         answer=answer,
@@ -130,7 +130,7 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     )
 
 
-def _columns(
+def _select_columns(
     model: CanvasModel, plan: ServicePlan, rows: pa.Table, train: pa.Table
 ) -> tuple[MatrixColumn, ...]:
     """Returns the input columns for the model's framework, minus the excluded columns."""
@@ -138,7 +138,7 @@ def _columns(
     if declared is not None:
         declared = {name: e for name, e in declared.items() if name not in model.left_out}
     if model.framework == "text":
-        settings = settings_of(model.family, "text", model.parameters)
+        settings = resolve_network_settings(model.family, "text", model.parameters)
         tokenizer = pretrained_file(settings["pretrained"], "tokenizer.json").read_text("utf-8")
         columns = token_columns(plan, declared, tokenizer, settings["max_tokens"])
     else:
@@ -154,7 +154,7 @@ def _columns(
 
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
     """Splits labeled rows, preserving their order. Raises BadInput if a split is empty."""
-    time, split = _times(model, rows), model.split
+    time, split = _read_timestamps(model, rows), model.split
     parts = {k: select_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
     for name, part in parts.items():
         if part.num_rows:
@@ -204,7 +204,7 @@ def _check_file(path: Path, required_columns: list[str]) -> None:
             )
 
 
-def _times(model: CanvasModel, table: pa.Table) -> Ints:
+def _read_timestamps(model: CanvasModel, table: pa.Table) -> Ints:
     column = table.column(model.spine.time)
     if not pa.types.is_timestamp(column.type) or column.type.tz is None:
         raise BadInput(
@@ -248,7 +248,7 @@ def _natural_sort_key(name: str) -> tuple[float, str]:
         return float("inf"), name
 
 
-def _split(model: CanvasModel, answer: Answer, table: pa.Table, matrix: Matrix) -> Split:
+def _build_split(model: CanvasModel, answer: Answer, table: pa.Table, matrix: Matrix) -> Split:
     group = None
     if model.spine.group:
         codes = table.column(model.spine.group).combine_chunks().dictionary_encode()
@@ -262,7 +262,7 @@ def label_values(answer: Answer, labels: pa.ChunkedArray) -> Floats:
         indexes = pc.index_in(labels.cast(pa.string()), pa.array(answer.names, pa.string()))
         return np.asarray(indexes.fill_null(-1).to_numpy(), dtype=np.float64)
     if answer.kind == "retrieval":
-        return _hashes(labels.combine_chunks())
+        return _hash_names(labels.combine_chunks())
     if answer.kind == "values":
         return np.asarray(pc.list_flatten(labels), dtype=np.float64).reshape(
             answer.shape(len(labels))
@@ -270,7 +270,7 @@ def label_values(answer: Answer, labels: pa.ChunkedArray) -> Floats:
     return np.asarray(labels.to_numpy(), dtype=np.float64)
 
 
-def _hashes(names: pa.Array) -> Floats:
+def _hash_names(names: pa.Array) -> Floats:
     """Hashes each name to 48 bits, which a float represents exactly."""
     codes = names.dictionary_encode()
     digests = [blake2b(name.encode(), digest_size=6) for name in codes.dictionary.to_pylist()]

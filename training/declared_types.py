@@ -16,7 +16,7 @@ from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import output_types
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.own_code.archive import read_metadata, with_metadata
-from tondo.training.package.own_code.independence import are_same
+from tondo.training.package.own_code.independence import scores_match
 from tondo.training.package.own_code.main import DECLARED
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
@@ -67,7 +67,7 @@ def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -
         typed = floats.copy()
         typed[:, index] = sample[:, index]
         with suppress(CodeFailed):  # then the code was written for floats
-            if not are_same(runtime.predict(typed), runtime.predict(floats)).all():
+            if not scores_match(runtime.predict(typed), runtime.predict(floats)).all():
                 yield index
 
 

@@ -23,7 +23,7 @@ def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
     """Rewrites a new package's baselines in the legacy format and reloads the package."""
     parts = [_load(package.path / part) for part in package.parts]
     for member in (package, *parts):
-        (member.path / BASELINE).write_bytes(orjson.dumps(_baseline(member, dataset)))
+        (member.path / BASELINE).write_bytes(orjson.dumps(_build_baseline(member, dataset)))
     return _load(package.path)
 
 
@@ -31,21 +31,21 @@ def _load(path: Path) -> Package:
     return load_package(path, tree_digest(path))
 
 
-def _baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
+def _build_baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
     current, texts = package.baseline(), text_outputs(package.manifest.columns)
     features = {}
     for name in current.features:
         values = input_values(dataset.train.table, name, texts.get(name))
-        features[name] = _bins(values, is_text=name in texts)
+        features[name] = _build_histogram(values, is_text=name in texts)
     rows, histogram = dataset.read_by(package).validate, next(iter(current.scores.values()))
     has_all = sum(histogram.counts) + histogram.missing == len(rows.label)
     matrix = rows.matrix if has_all else rows.matrix[rows.label >= 0]  # of known classes
     series = package.manifest.answer.series(package.open_runtime().predict(matrix))
-    scores = {name: _bins(values, is_text=False) for name, values in series.items()}
+    scores = {name: _build_histogram(values, is_text=False) for name, values in series.items()}
     return {"features": features, **({"score": scores[""]} if "" in scores else {"scores": scores})}
 
 
-def _bins(values: Floats, *, is_text: bool) -> dict[str, Any]:
+def _build_histogram(values: Floats, *, is_text: bool) -> dict[str, Any]:
     present, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
     if present.size and is_text:
         fractions = np.bincount(present.astype(np.int64)) / present.size

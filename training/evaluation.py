@@ -72,7 +72,7 @@ def evaluate(
         answer.check(part.score)
     test = scored["test"]
     metrics = [
-        *(metric for k, rows in scored.items() for metric in _metrics(rows, answer, k)),
+        *(metric for k, rows in scored.items() for metric in _compute_metrics(rows, answer, k)),
         *(
             Metric(metric, value, "test", part)
             for metric, part, value in measure_parts(test, answer)
@@ -81,11 +81,11 @@ def evaluate(
             metric
             for column in segments
             for value, indexes in segment_rows(dataset.test.table, column)
-            for metric in _metrics(test.take(indexes), answer, "test", f"{column}={value}")
+            for metric in _compute_metrics(test.take(indexes), answer, "test", f"{column}={value}")
         ),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
-    curves = _curves(name, test.label, test.score) if answer.kind == "probability" else None
+    curves = _compute_curves(name, test.label, test.score) if answer.kind == "probability" else None
     return Evaluation(tuple(metrics), rows, curves)
 
 
@@ -94,7 +94,9 @@ def outcomes(split: Split, score: Floats) -> Outcomes:
     return Outcomes(split.label, score, split.group)
 
 
-def _metrics(rows: Outcomes, answer: Answer, split: str, segment: str = "") -> Iterator[Metric]:
+def _compute_metrics(
+    rows: Outcomes, answer: Answer, split: str, segment: str = ""
+) -> Iterator[Metric]:
     for name, value in measure(rows, answer).items():
         yield Metric(name, value, split, segment)
 
@@ -107,7 +109,7 @@ def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any
     return [(key, rows) for key, rows in groups if len(rows) >= _MIN_SEGMENT_ROWS]
 
 
-def _curves(name: str, label: Floats, score: Floats) -> Curves:
+def _compute_curves(name: str, label: Floats, score: Floats) -> Curves:
     fpr, tpr = scores.roc(label, score)
     indexes = np.unique(np.linspace(0, len(fpr) - 1, _CURVE_POINTS).astype(int))
     bins = scores.calibration(label, score)

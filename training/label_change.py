@@ -18,7 +18,7 @@ from tondo.training.learned_rows import identities, identity_columns
 from tondo.training.spine import LABEL
 
 _MIN_ROWS = 30
-_ROUNDING, _CORRECTION_TOLERANCE = 1e-6, 0.1
+_ROUNDING_TOLERANCE, _CORRECTION_TOLERANCE = 1e-6, 0.1
 """Relative tolerances for rounding errors and for routine corrections to a label."""
 
 
@@ -40,10 +40,10 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
     is_redefined = bool(old.definition and new.definition and old.definition != new.definition)
     shared = _shared_labels(old, new, training_sets, needs_time=not is_redefined)
     if is_redefined:
-        if shared and not _differs(*shared, _ROUNDING).any():
+        if shared and not _difference_mask(*shared, _ROUNDING_TOLERANCE).any():
             return ""
         return f"the label has changed from {old.definition} to {new.definition}"
-    if shared and (changed := _differs(*shared, _CORRECTION_TOLERANCE)).mean() > 0.5:
+    if shared and (changed := _difference_mask(*shared, _CORRECTION_TOLERANCE)).mean() > 0.5:
         rows = f"{changed.sum():,} of the {len(changed):,} rows that both versions have"
         return f"the label has changed: it has a different value in {rows}"
     return ""
@@ -84,7 +84,7 @@ def _unique_rows(spine: pa.Table, columns: list[str], name: str) -> pa.Table:
     return groups.filter(pc.equal(groups[f"{name}_count"], 1))
 
 
-def _differs(old: pa.Array, new: pa.Array, tolerance: float) -> npt.NDArray[np.bool_]:
+def _difference_mask(old: pa.Array, new: pa.Array, tolerance: float) -> npt.NDArray[np.bool_]:
     """Returns a mask of the rows whose class differs, or whose number is outside the tolerance."""
     if old.type != new.type:
         return np.ones(len(old), np.bool_)

@@ -10,7 +10,7 @@ LEAK_THRESHOLD = 0.95
 """The fraction of explained variance above which a single column is suspicious."""
 _ID_LEAK_THRESHOLD = 0.3
 _BINS = 32
-_ROWS_IN_BIN = 20
+_MIN_ROWS_PER_BIN = 20
 
 
 def describe_leak(
@@ -41,7 +41,7 @@ def describe_leak(
 
 def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
     """Returns the fraction of the outcome's variance that the binned values explain."""
-    bins = max(2, min(_BINS, len(values) // _ROWS_IN_BIN))
+    bins = max(2, min(_BINS, len(values) // _MIN_ROWS_PER_BIN))
     present = values[~np.isnan(values)]
     edges = np.quantile(present, np.arange(1, bins) / bins) if present.size else present
     repeated = edges[1:][edges[1:] == edges[:-1]]  # a frequent value gets its own bin

@@ -60,9 +60,13 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
                 "Filter out those rows with where=… in the spine.",
             )
     if "imported" not in model.parameters:
-        _check_varied(model, "training", splits["train"], "Training needs two or more values.")
+        _check_label_not_constant(
+            model, "training", splits["train"], "Training needs two or more values."
+        )
     if model.metric == "auc":
-        _check_varied(model, "test", splits["test"], "AUC is undefined for a single class.")
+        _check_label_not_constant(
+            model, "test", splits["test"], "AUC is undefined for a single class."
+        )
 
 
 def rows_of_split(model: CanvasModel, rows: pa.Table) -> pa.Table:
@@ -88,7 +92,7 @@ def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
     return ""
 
 
-def _check_varied(model: CanvasModel, name: str, part: pa.Table, reason: str) -> None:
+def _check_label_not_constant(model: CanvasModel, name: str, part: pa.Table, reason: str) -> None:
     label = part.column(LABEL)
     if not pa.types.is_list(label.type) and pc.count_distinct(label).as_py() == 1:
         value = label[0].as_py()

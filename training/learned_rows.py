@@ -31,7 +31,7 @@ from tondo.training.spine import LABEL
 Mask = npt.NDArray[np.bool_]
 LEARNED_UNTIL: Final = "learned_until"
 """The key for the training cutoff (UTC µs), recorded if a custom ``prepare`` step moved it."""
-_TIME = pa.timestamp("us", tz="UTC")
+_TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -59,7 +59,7 @@ class SeenRows:
         has_time = time in rows.column_names and (time != ARRIVED or self.is_imported)
         if self.until is not None and has_time:
             # Rows before the training period count too, since the model has seen their future.
-            return _times(rows, time) < self.until, not self.is_imported
+            return _timestamps(rows, time) < self.until, not self.is_imported
         if (
             training_set is not None
             and (shared := _in_training_set(training_set, model, rows)) is not None
@@ -87,7 +87,7 @@ def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInput
     tables = [part.table for part in (dataset.train, dataset.validate)]
     if declared is None or any(time not in table.column_names for table in tables):
         return {}
-    end = max(int(_times(table, time).max(initial=0)) for table in tables) + 1
+    end = max(int(_timestamps(table, time).max(initial=0)) for table in tables) + 1
     return {LEARNED_UNTIL: end} if end > declared else {}
 
 
@@ -111,24 +111,24 @@ def _in_training_set(
     split_columns = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
     if split_columns and set(split_columns) <= set(shared):
         # Other columns may have been corrected since, which does not make a row new.
-        is_seen = _is_among(
+        is_seen = _match_rows(
             rows, seen_rows, [name for name in shared if name in (*split_columns, time)]
         )
         is_certain = True
     else:
         # Without the split columns, test rows may be indistinguishable from training rows.
-        is_seen = _is_among(rows, seen_rows, shared)
-        is_certain = not (is_seen & _is_among(rows, spine.filter(~is_used), shared)).any()
+        is_seen = _match_rows(rows, seen_rows, shared)
+        is_certain = not (is_seen & _match_rows(rows, spine.filter(~is_used), shared)).any()
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
     entity = model.split.columns
     if split_columns and entity and set(entity) <= set(rows.column_names):
-        is_seen = _is_among(rows, rows.filter(is_seen), entity)
+        is_seen = _match_rows(rows, rows.filter(is_seen), entity)
         if set(entity) <= set(shared):
-            return is_seen | _is_among(rows, seen_rows, entity), True
+            return is_seen | _match_rows(rows, seen_rows, entity), True
     return is_seen, is_certain
 
 
-def _is_among(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
+def _match_rows(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
     """Returns a mask of the rows that match any row of ``others`` on the given columns."""
     return np.asarray(pc.is_in(identities(rows, columns), identities(others, columns)), np.bool_)
 
@@ -149,12 +149,12 @@ def identities(rows: pa.Table, columns: Sequence[str]) -> Any:
     texts = []
     for column in rows.select(columns).columns:
         is_time = pa.types.is_timestamp(column.type)
-        values = column.cast(_TIME, safe=False).cast(pa.int64()) if is_time else column
+        values = column.cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64()) if is_time else column
         texts.append(values.cast(pa.large_string()).fill_null("\x00"))
     return pc.binary_join_element_wise(*texts, pa.scalar("\x1f", pa.large_string()))
 
 
-def _times(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
+def _timestamps(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
     """Returns a column's timestamps in UTC µs, with nulls mapped to the minimum int64."""
-    times = rows.column(column).cast(_TIME, safe=False).cast(pa.int64())
+    times = rows.column(column).cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64())
     return np.asarray(times.fill_null(np.iinfo(np.int64).min), np.int64)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Matrix
-from tondo.training.package.output_matching import levels_remark, unnamed_outputs_remark
+from tondo.training.package.output_matching import levels_warning, unnamed_outputs_warning
 from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
 from tondo.training.package.runtimes import FILES
@@ -34,5 +34,5 @@ def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
     if read_metadata(package.path / FILES["python"])["class"] == "estimator:Estimator":
         return  # it was fitted on the family's labels
     names, answer = runtime.result_names(), package.manifest.answer
-    if remark := levels_remark(names, answer) or unnamed_outputs_remark(names, answer):
+    if remark := levels_warning(names, answer) or unnamed_outputs_warning(names, answer):
         yield remark

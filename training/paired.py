@@ -19,7 +19,7 @@ from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 
-_GROUPS = 40
+_JACKKNIFE_GROUPS = 40
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -39,12 +39,12 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns each row to a jackknife group, by query, entity or time span."""
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
-        return np.asarray(bucket_of(rows.select(columns), 2**31 - 1) % _GROUPS, np.int64)
+        return np.asarray(bucket_of(rows.select(columns), 2**31 - 1) % _JACKKNIFE_GROUPS, np.int64)
     ranks = np.arange(rows.num_rows)
     if model.spine.time in rows.column_names:
         order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
         ranks = np.argsort(order)
-    return np.asarray(ranks * _GROUPS // rows.num_rows, np.int64)
+    return np.asarray(ranks * _JACKKNIFE_GROUPS // rows.num_rows, np.int64)
 
 
 def advantage(metric: str, candidate: float, reference: float) -> float:

@@ -14,9 +14,9 @@ from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import digest_of
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.child import ask_child, with_retries
-from tondo.training.trainers.settings import DEFAULTS, parameters_at, settings_of
+from tondo.training.trainers.settings import DEFAULTS, parameters_at, resolve_network_settings
 
-_TREES = ("xgboost", "lightgbm")
+_TREE_FRAMEWORKS = ("xgboost", "lightgbm")
 """The frameworks that can validate their own parameters."""
 
 
@@ -30,8 +30,10 @@ def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> N
     if model.train is not None:
         return
     if model.framework in DEFAULTS:
-        _check_towers(model, settings_of(model.family, model.framework, model.parameters))
-    if model.framework not in _TREES or not model.parameters:
+        _check_towers(
+            model, resolve_network_settings(model.family, model.framework, model.parameters)
+        )
+    if model.framework not in _TREE_FRAMEWORKS or not model.parameters:
         return
     if find_spec(model.framework) is None:  # applying a project must not require extras
         return
@@ -40,7 +42,7 @@ def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> N
     key = digest_of("parameters", model.framework, parameters)
     if accepted is not None and key in accepted:
         return
-    if problem := _problem(model.framework, parameters):
+    if problem := _find_parameter_error(model.framework, parameters):
         raise BadInput(f"{model.family}: {problem.what}", problem.hint)
     if accepted is not None:
         accepted.put(key, True)
@@ -62,7 +64,7 @@ def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
 
 
 @lru_cache(maxsize=1024)
-def _problem(framework: str, parameters: str) -> DamagedData | None:
+def _find_parameter_error(framework: str, parameters: str) -> DamagedData | None:
     function = f"tondo.training.trainers.{framework}:try_parameters"
     try:
         with_retries(lambda: ask_child(function, parameters))

@@ -21,10 +21,10 @@ _PLOTS_PER_ROW = 3
 
 def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float | None]]) -> Path:
     """Plots ROC and calibration curves. ``models`` has (curves, AUC) pairs, candidate first."""
-    figure = _figure(title, 5.2, fontweight="bold")
+    figure = _create_figure(title, 5.2, fontweight="bold")
     left, right = figure.subplots(1, 2)
     for axes in (left, right):
-        _style(axes)
+        _apply_style(axes)
     for index, (curves, auc) in enumerate(models):
         style = {"color": _COLORS[index % len(_COLORS)], "linewidth": 2}
         name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
@@ -32,15 +32,15 @@ def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float
         points = [(each.promised, each.observed) for each in curves.calibration]
         right.plot(*zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **style)
     highest = max(max(b.promised, b.observed) for c, _ in models for b in c.calibration)
-    _label(left, "ROC", "false positive rate", "true positive rate", 1.0)
+    _label_axes(left, "ROC", "false positive rate", "true positive rate", 1.0)
     limit = min(1.0, highest * 1.15 + 0.02)  # with some room above the highest bin
-    _label(right, "Calibration", "predicted probability", "observed rate", limit)
+    _label_axes(right, "Calibration", "predicted probability", "observed rate", limit)
     path.parent.mkdir(parents=True, exist_ok=True)
     figure.savefig(path, metadata={"Software": None})
     return path
 
 
-def _figure(title: str, height: float, **font: Any) -> Any:
+def _create_figure(title: str, height: float, **font: Any) -> Any:
     from matplotlib.backends.backend_agg import FigureCanvasAgg
     from matplotlib.figure import Figure
 
@@ -50,7 +50,7 @@ def _figure(title: str, height: float, **font: Any) -> Any:
     return figure
 
 
-def _style(axes: Any) -> None:
+def _apply_style(axes: Any) -> None:
     """Applies the shared plot style: a pale grid and no frame."""
     axes.grid(True, color=_GRID, linewidth=0.8)
     axes.set_axisbelow(True)
@@ -59,7 +59,7 @@ def _style(axes: Any) -> None:
         side.set_visible(False)
 
 
-def _label(axes: Any, title: str, x: str, y: str, limit: float) -> None:
+def _label_axes(axes: Any, title: str, x: str, y: str, limit: float) -> None:
     axes.plot([0, limit], [0, limit], color="#9aa5b1", linewidth=1, linestyle=(0, (4, 3)))
     axes.set_xlim(0, limit)
     axes.set_ylim(0, limit)
@@ -77,7 +77,7 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
     """
     scored = [trial for trial in trials if trial.value is not None and not trial.fold]
     rows = -(-(1 + len(space)) // _PLOTS_PER_ROW)
-    figure = _figure(f"{metric} on the validation period", 3.4 * rows + 0.4)
+    figure = _create_figure(f"{metric} on the validation period", 3.4 * rows + 0.4)
     panels = figure.subplots(rows, _PLOTS_PER_ROW, squeeze=False).flat
     _draw_history(next(panels), scored, metric)
     for name, option in space.items():
@@ -103,7 +103,7 @@ def _draw_history(axes: Any, trials: list[Trial], metric: str) -> None:
 
 def _draw_trials(axes: Any, trials: list[Trial], values: list[Any], label: str) -> None:
     """Draws a scatter plot with one dot per trial."""
-    _style(axes)
+    _apply_style(axes)
     is_number = all(isinstance(value, int | float) for value in values)
     x = values if is_number else [str(value) for value in values]
     axes.scatter(x, [trial.value for trial in trials], color=_COLORS[1], s=22)

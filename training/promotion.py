@@ -102,7 +102,7 @@ def decide(
         margin_note = f", plus {score_text(chance)} for chance" if chance else ""
         return Hold(f"{regression_message} by more than {score_text(gates.max_loss)}{margin_note}")
     if primary != _LOG_LOSS and (
-        reason := _worse_log_loss(candidate, champion, gates, rows, margin)
+        reason := _check_log_loss_gate(candidate, champion, gates, rows, margin)
     ):
         return Hold(reason)
     if math.isfinite(most_lost) and loss > most_lost * abs(benchmark):
@@ -125,7 +125,7 @@ def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) 
         yield f"calibration error {status}, the gate is {score_text(bound)}"
 
 
-def _worse_log_loss(
+def _check_log_loss_gate(
     candidate: Numbers, champion: Numbers, gates: Gates, rows: str, margin: Margin
 ) -> str:
     """Checks the log loss gate, which is needed because AUC only measures score order."""

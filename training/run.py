@@ -152,7 +152,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
 
     The package is validated in a child process and stored before the version is registered.
     """
-    context = _context(model, inputs, ports)
+    context = _create_context(model, inputs, ports)
     frames = {
         name: frame_for_service(name, inputs.frames, inputs.plans) for name in model.baselines
     }
@@ -214,7 +214,7 @@ def _evaluate_and_register(
     )
     context.report(Progress("register"))
     ports.commit()
-    draft = _draft(context, inputs, dataset, package, resident_bytes)
+    draft = _build_draft(context, inputs, dataset, package, resident_bytes)
     baseline_metrics = [
         Metric(f"{model.metric}_of_{name}", each.value(model.metric))
         for name, each in baselines.items()
@@ -228,7 +228,7 @@ def _evaluate_and_register(
             evaluation=evaluation_digest,
         )
     )
-    plot, no_plot = _plot(stepper, evaluation, baselines)
+    plot, no_plot = _plot_curves(stepper, evaluation, baselines)
     result = RunResult(
         version=version,
         decision=decision,
@@ -371,7 +371,7 @@ def _missing_features_problem(dataset: Dataset) -> str:
     return f"all its features are missing in all rows for {', '.join(empty)}" if empty else ""
 
 
-def _draft(
+def _build_draft(
     context: RunContext, inputs: RunInputs, dataset: Dataset, package: Package, resident_bytes: int
 ) -> ModelVersion:
     """Builds the draft version to register. The caller adds the metrics."""
@@ -419,7 +419,7 @@ def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     return {"left_out": unused_refs} if unused_refs and model.columns is None else {}
 
 
-def _plot(
+def _plot_curves(
     stepper: Stepper, evaluation: Evaluation, baselines: Mapping[str, Evaluation]
 ) -> tuple[Path | None, str]:
     """Plots the ROC and calibration curves of a model that predicts a probability.
@@ -479,12 +479,12 @@ def _write_report(result: RunResult) -> None:
 
 def run_steps(model: CanvasModel, inputs: RunInputs, ports: RunPorts, last: str) -> Stepper:
     """Runs a model's steps up to and including ``last``, without registering a version."""
-    stepper = Stepper(_context(model, inputs, ports), inputs.caching, ports.elsewhere)
+    stepper = Stepper(_create_context(model, inputs, ports), inputs.caching, ports.elsewhere)
     stepper.run_until(last)
     return stepper
 
 
-def _context(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunContext:
+def _create_context(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunContext:
     inputs.folder.mkdir(parents=True, exist_ok=True)
     return RunContext(
         model=model,

@@ -15,13 +15,13 @@ from tondo.training.package.arrays import Ints
 
 MIN_SAMPLE_ROWS = 100
 """The minimum sample size per split, so that its metrics can be measured."""
-_SAMPLE = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(%?)")
-_HASHES = 2**31 - 1
+_SAMPLE_SIZE_PATTERN = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(%?)")
+_HASH_BUCKETS = 2**31 - 1
 
 
 def sample_fraction(text: str, rows: int) -> float:
     """Parses a sample size such as ``1%`` or ``5000`` into a fraction. Raises BadInput."""
-    match = _SAMPLE.fullmatch(text.strip())
+    match = _SAMPLE_SIZE_PATTERN.fullmatch(text.strip())
     size, is_percent = (float(match[1]), bool(match[2])) if match else (0.0, False)
     fraction = size / 100 if is_percent else size / max(rows, 1)
     if size <= 0 or (is_percent and fraction > 1):
@@ -46,15 +46,17 @@ def _sample_split(model: CanvasModel, part: pa.Table, fraction: float) -> pa.Tab
     rows = max(round(part.num_rows * fraction), MIN_SAMPLE_ROWS)
     if rows >= part.num_rows:
         return part
-    units, counts = np.unique(_units(model, part), return_inverse=True, return_counts=True)[1:]
+    units, counts = np.unique(
+        _sampling_unit_ids(model, part), return_inverse=True, return_counts=True
+    )[1:]
     order = np.random.default_rng(0).permutation(len(counts))
     is_selected = np.zeros(len(counts), dtype=bool)
     is_selected[order[: np.searchsorted(np.cumsum(counts[order]), rows) + 1]] = True
     return part.filter(pa.array(is_selected[units]))
 
 
-def _units(model: CanvasModel, part: pa.Table) -> Ints:
+def _sampling_unit_ids(model: CanvasModel, part: pa.Table) -> Ints:
     """Returns an ID for each row; rows that must stay together share an ID."""
     group = (model.spine.group,) if model.spine.group else ()
     columns = model.split.columns or group
-    return bucket_of(part.select(columns), _HASHES) if columns else np.arange(part.num_rows)
+    return bucket_of(part.select(columns), _HASH_BUCKETS) if columns else np.arange(part.num_rows)

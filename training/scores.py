@@ -11,7 +11,7 @@ from tondo.training.package.arrays import Floats, Ints
 BINS = 10
 _EPSILON = 1e-15
 _CALIBRATION_TOLERANCE = 0.1
-_TIE = 1e-9
+_TIE_TOLERANCE = 1e-9
 _BATCH_SIZE = 1_000
 
 
@@ -163,8 +163,8 @@ def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
     for start in range(0, len(query), _BATCH_SIZE):
         batch = slice(start, start + _BATCH_SIZE)
         item_scores = query[batch] @ items.T
-        better = (item_scores > target_scores[batch, None] + _TIE).sum(axis=1)
-        tied = (item_scores >= target_scores[batch, None] - _TIE).sum(axis=1) - better
+        better = (item_scores > target_scores[batch, None] + _TIE_TOLERANCE).sum(axis=1)
+        tied = (item_scores >= target_scores[batch, None] - _TIE_TOLERANCE).sum(axis=1) - better
         ranks[batch] = better + np.maximum(tied - 1, 0) / 2
     return np.where(np.isfinite(target_scores), ranks, len(items))
 

@@ -88,7 +88,7 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
                 did_you_mean(name, table.column_names, "columns"),
             )
     if model.spine.time == ARRIVED:
-        table = _latest(table, model.split.columns)
+        table = _select_latest_rows(table, model.split.columns)
     if model.spine.where is not None:
         table = table.filter(_evaluate(model.spine.where, table))
     values = {name: _evaluate(expr, table) for name, expr in model.spine.labels().items()}
@@ -99,7 +99,7 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
     return spine.filter(has_label)
 
 
-def _latest(table: pa.Table, by: Sequence[str]) -> pa.Table:
+def _select_latest_rows(table: pa.Table, by: Sequence[str]) -> pa.Table:
     """Keeps only the most recently loaded rows for each value of the ``by`` columns."""
     arrivals = table.column(ARRIVED).to_numpy()
     rows = table.select([*by, ARRIVED]).append_column("__row", pa.array(np.arange(len(arrivals))))

@@ -12,21 +12,21 @@ from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import Output, StepCache
 from tondo.training.caching.code import Code
-from tondo.training.caching.keys import Project, frame_digest, key_of, model_for_step
+from tondo.training.caching.keys import Project, frame_digest, model_for_step, step_cache_key
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
-_INPUTS: dict[str, tuple[str, ...]] = {
+_STEP_INPUTS: dict[str, tuple[str, ...]] = {
     "prepare": (),
     "train": ("prepare",),
     "assemble": ("prepare", "train"),
     "evaluate": ("prepare", "assemble"),
 }
 """Maps each step to the earlier steps whose outputs it takes as arguments."""
-_OUTPUTS = {
+_OUTPUT_TYPES = {
     "prepare": "a Dataset",
     "train": "a FittedModel",
     "assemble": "a Package",
@@ -75,7 +75,7 @@ class Stepper:
 
     def run(self, name: str) -> Output:
         """Runs a step on the outputs of earlier steps, or returns its cached output."""
-        model, inputs = self.context.model, [self.outputs[each] for each in _INPUTS[name]]
+        model, inputs = self.context.model, [self.outputs[each] for each in _STEP_INPUTS[name]]
         function = getattr(model, name) or getattr(steps, name)
         code = Code()
         if self.caching is not None:
@@ -93,7 +93,7 @@ class Stepper:
                 return _require_output(name, function, function(context, *values))
             return _require_output(name, function, self.elsewhere(name, resources, context, values))
 
-        return self._output(name, code, context, digests, work)
+        return self._load_or_compute(name, code, context, digests, work)
 
     def run_until(self, last: str) -> None:
         """Adds the outputs of all steps up to ``last`` to ``outputs``."""
@@ -104,9 +104,9 @@ class Stepper:
     def once(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
         """Runs ``work``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
-        return self._output(name, Code(), context, inputs, work).value
+        return self._load_or_compute(name, Code(), context, inputs, work).value
 
-    def _output(
+    def _load_or_compute(
         self,
         name: str,
         code: Code,
@@ -116,7 +116,7 @@ class Stepper:
     ) -> Output:
         started = time.perf_counter()
         key = self._key(name, code, context, digests)
-        output = cached = self._cached(name, key)
+        output = cached = self._load_cached(name, key)
         self.context.report(Progress(f"{name} from the cache" if cached else name))
         if output is None:
             value = work()
@@ -129,12 +129,12 @@ class Stepper:
         if self.caching is None or not all(digests):
             return ""
         try:
-            return key_of(name, code, context.model, digests)
+            return step_cache_key(name, code, context.model, digests)
         except BadInput as error:
             self.remarks.append(f"{name} is not cached: {error.what}")
             return ""
 
-    def _cached(self, name: str, key: str) -> Output | None:
+    def _load_cached(self, name: str, key: str) -> Output | None:
         if self.caching is None:
             return None
         rerun_from = self.caching.first
@@ -183,6 +183,6 @@ def _require_output(name: str, function: Callable[..., Any], output: Any) -> Any
     code = getattr(function, "__code__", None)
     location = f"{code.co_filename}:{code.co_firstlineno}: " if code else ""
     raise TrainingError(
-        f"{location}the {name} step returned None instead of {_OUTPUTS[name]}",
-        f"Return {_OUTPUTS[name]}, as tondo.training.steps.{name} does.",
+        f"{location}the {name} step returned None instead of {_OUTPUT_TYPES[name]}",
+        f"Return {_OUTPUT_TYPES[name]}, as tondo.training.steps.{name} does.",
     )

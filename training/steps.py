@@ -34,7 +34,7 @@ from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, Report
 from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
 from tondo.training.spine import invalid_label_error
-from tondo.training.trainers.named_outputs import with_named_columns
+from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.training_rows import concat_splits, recency_weights
 
@@ -125,14 +125,14 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:
     """Packages the model with sample rows from the test split and the baseline for drift."""
     if IMPORTED not in context.model.parameters:  # imports have already matched their columns
-        fitted = with_named_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
+        fitted = select_output_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
     if fitted.columns:
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
         dataset = dataset.reading(fitted.columns, lambda part: prepare(part.table))
     model, validate, test = context.model, dataset.validate, dataset.test.table
     indexes = np.unique(np.linspace(0, len(test) - 1, SAMPLES).astype(np.int64))
     if fitted.expected is not None and len(fitted.expected) < len(validate.label):
-        validate = _known_rows(validate)
+        validate = _drop_unseen_classes(validate)
     if model.without:
         used_outputs = {name for column in dataset.columns for name in column.expr.names()}
         dataset = replace(dataset, plan=select_outputs(dataset.plan, used_outputs))
@@ -145,7 +145,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             model=fitted.model,
             objective=model.objective,
             samples=test.take(pa.array(indexes)),  # evenly spaced
-            reference=_reference(dataset, model.spine.time),
+            reference=_drift_baseline(dataset, model.spine.time),
             score_rows=validate.matrix,
             primary_metric=model.metric,
             framework=fitted.framework,
@@ -176,16 +176,20 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
 
 
 def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:
-    return _known_rows(dataset.validate) if model.answer_kind == "classes" else dataset.validate
+    return (
+        _drop_unseen_classes(dataset.validate)
+        if model.answer_kind == "classes"
+        else dataset.validate
+    )
 
 
-def _known_rows(split: Split) -> Split:
+def _drop_unseen_classes(split: Split) -> Split:
     """Drops the rows whose class is absent from training, which trainers cannot score."""
     rows = np.flatnonzero(split.label >= 0)
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
-def _reference(dataset: Dataset, time: str) -> dict[str, Bins]:
+def _drift_baseline(dataset: Dataset, time: str) -> dict[str, Bins]:
     """Returns drift histograms for numeric features, list elements and string inputs."""
     rows = dataset.train.table
     names = input_names(numeric_outputs(dataset.plan, rows))

@@ -111,7 +111,7 @@ class CachePool(OnlineReads):
         self, names: Sequence[str], fallback: OnlineReads, clock: Clock, *, deadline_s: float
     ) -> None:
         self._shards = [Shard(name, clock, deadline_s) for name in names]
-        self._around = fallback
+        self._fallback = fallback
         self._threads = ThreadPoolExecutor(len(names), thread_name_prefix="cache")
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -145,7 +145,7 @@ class CachePool(OnlineReads):
         try:
             result = self._shards[index].ask(method, *arguments)
         except Unavailable:
-            return getattr(self._around, method)(*arguments)
+            return getattr(self._fallback, method)(*arguments)
         if isinstance(result, FeatureError):
             raise result
         return result

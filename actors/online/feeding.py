@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tondo.features.stream.topics.feed import TopicFeed
 
 OpenFeed = Callable[[Source], "TopicFeed"]
-_PAUSE_S, _STOPPED_S = 1.0, 10.0
+_RETRY_DELAY_S, _BAD_INPUT_DELAY_S = 1.0, 10.0
 _log = logging.getLogger("tondo.stream")
 
 
@@ -31,7 +31,7 @@ class Feeding:
     ) -> None:
         self._name, self._open, self._source, self._wake = name, open_feed, source, wake
         self._feed: TopicFeed | None = None
-        self._lock, self._turn = threading.Lock(), threading.Lock()
+        self._lock, self._fairness_lock = threading.Lock(), threading.Lock()
         self._retry = threading.Event()
         self._is_closed = False
         self._report: dict[str, Any] = {}
@@ -73,7 +73,9 @@ class Feeding:
 
     @contextmanager
     def _between_steps(self) -> Iterator[None]:
-        with self._turn:  # locks are not fair, so the next step would otherwise overtake a command
+        with (
+            self._fairness_lock
+        ):  # locks are not fair, so the next step would otherwise overtake a command
             self._lock.acquire()
         try:
             yield
@@ -113,13 +115,15 @@ class Feeding:
             except Exception as error:
                 if isinstance(error, Unavailable) and self._failing == "":
                     self._failing = None  # reconnect before alerting: the leader may have changed
-                    self._retry.wait(_PAUSE_S)
+                    self._retry.wait(_RETRY_DELAY_S)
                     continue
                 text = one_line(error)
                 if text != self._failing and not self._is_closed:
                     _log.error("%s: failed to copy the topic", self._name, exc_info=error)
                 self._failing = text
-                self._retry.wait(_STOPPED_S if isinstance(error, BadInput) else _PAUSE_S)
+                self._retry.wait(
+                    _BAD_INPUT_DELAY_S if isinstance(error, BadInput) else _RETRY_DELAY_S
+                )
 
 
 def one_line(error: Exception) -> str:

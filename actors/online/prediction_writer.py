@@ -26,7 +26,7 @@ class PredictionWriter:
         # Predictions have priority; the records are safe on disk.
         os.nice(_NICENESS)
         self._committer = SpoolCommitter(Path(spool), open_table())
-        self._committing = threading.Lock()
+        self._commit_lock = threading.Lock()
         self._rows = 0
         self._failures = 0
         self._interval_s = interval_s
@@ -35,7 +35,7 @@ class PredictionWriter:
 
     def commit(self) -> dict[str, int]:
         """Commits all spooled predictions and returns the row count for each lake table."""
-        with self._committing:
+        with self._commit_lock:
             committed = self._committer.commit()
             self._rows += committed.total
             return committed.rows

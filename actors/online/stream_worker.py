@@ -57,22 +57,22 @@ class TracedEvents:
         self._worker = worker
         self._open_traces = open_traces
         self._traces: Traces | None = None
-        self._waiting: deque[tuple[int, str, int]] = deque(maxlen=_MAX_PENDING_TRACES)
-        self._seeing = threading.Lock()
+        self._pending: deque[tuple[int, str, int]] = deque(maxlen=_MAX_PENDING_TRACES)
+        self._lock = threading.Lock()
 
     def follow(self, end: int, traceparent: str, now: int) -> None:
         """Tracks the events before offset ``end``, appended at ``now`` (UTC µs)."""
         self._traces = self._traces or self._open_traces()
         if self._traces is not None:
-            self._waiting.append((end, traceparent, now))
+            self._pending.append((end, traceparent, now))
 
     def see(self, offset: int) -> None:
         """Ends the spans of events before ``offset``, which are now in the online store."""
-        with self._seeing:
-            for _ in range(len(self._waiting)):
-                entry = self._waiting.popleft()
+        with self._lock:
+            for _ in range(len(self._pending)):
+                entry = self._pending.popleft()
                 if entry[0] > offset:
-                    self._waiting.append(entry)
+                    self._pending.append(entry)
                 else:
                     self._end(*entry)
 
@@ -110,19 +110,19 @@ class StreamHealth:
         }
         for gauge in self._gauges.values():
             gauge.set_default_tags(tags)
-        self._seen: dict[str, int] = {}
+        self._last_counts: dict[str, int] = {}
         self._caught_up = now
         self.latest: dict[str, Any] = {"failing": "", "is_starting": True}
         self.latest |= dict.fromkeys([*descriptions, *_STATUS_FIELDS], 0)
 
     def begin(self, stats: Mapping[str, Any]) -> None:
         """Records the baseline for computing counter increments."""
-        self._seen = {outcome: stats[outcome] for outcome in OUTCOMES}
+        self._last_counts = {outcome: stats[outcome] for outcome in OUTCOMES}
 
     def see(self, stats: Mapping[str, Any], now: int) -> None:
         """Updates the metrics after a flush at ``now`` (UTC µs)."""
         for outcome in OUTCOMES:
-            delta = stats[outcome] - self._seen[outcome]
+            delta = stats[outcome] - self._last_counts[outcome]
             if delta > 0:
                 self._events.inc(delta, {"outcome": outcome})
         self.begin(stats)
@@ -172,12 +172,12 @@ class StreamWorker:
         self._clock = clock or SystemClock()
         self._processor: StreamProcessor | None = None
         self._lock = threading.RLock()
-        self._copying = threading.Lock()
+        self._snapshot_lock = threading.Lock()
         self._snapshot = 0
         self._wake, self._stop = threading.Event(), threading.Event()
         self._failures, self._last_failure = 0, ""
         self._landed_at = time.monotonic()
-        self._pace = FlushThrottle(flush_s / 4)
+        self._throttle = FlushThrottle(flush_s / 4)
         self._health = StreamHealth(name, self._clock.now())
         self._traced = TracedEvents(name, traces)
         self._topic = CopierClient(name, open_feed)
@@ -291,7 +291,7 @@ class StreamWorker:
         self._release()
 
     def _release(self) -> None:
-        with self._lock, self._copying:
+        with self._lock, self._snapshot_lock:
             if self._processor is not None:
                 self._processor.close()
             self._processor = None
@@ -347,7 +347,7 @@ class StreamWorker:
 
     def _copy(self) -> None:
         """Snapshots the checkpoint without pausing event processing."""
-        with self._copying:
+        with self._snapshot_lock:
             if self._processor is not None:
                 self._snapshot = self._processor.snapshot()
 
@@ -373,7 +373,7 @@ class StreamWorker:
             with self._lock:
                 processor, now = self._opened(), self._clock.now()
                 is_behind = processor.step(before=self._before(processor, now)) > 0
-                if self._pace.is_due(is_behind):
+                if self._throttle.is_due(is_behind):
                     is_current = not (is_behind or self._is_cut_off)
                     processor.flush(self._heard_until(now) if is_current else None)
                     self._updated_stats(processor)

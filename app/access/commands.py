@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.client.session import refuse_in_job
+from tondo.app.client.session import require_operator_in_job
 from tondo.app.errors import usage
 from tondo.app.terminal.output import note, say
 
@@ -30,7 +30,7 @@ def login(
     from tondo.app.access.login import address, sign_in
     from tondo.app.access.private_urls import is_secure_url
 
-    refuse_in_job()
+    require_operator_in_job()
     with usage():
         url = address(url)
     if not is_secure_url(url):
@@ -47,7 +47,7 @@ def logout(
     """Sign out of one platform or all platforms."""
     from tondo.app.access.login import sign_out, signed_in
 
-    refuse_in_job()
+    require_operator_in_job()
     urls = signed_in() if url is None else [url]
     for platform_url in urls:
         with usage():

@@ -29,7 +29,7 @@ _PATTERNS = {role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COM
 _SENTENCE_END = re.compile(r"(?<=\.) (?=[A-Z`])")
 
 
-def role_needed(text: str) -> Role:
+def required_role_for_hint(text: str) -> Role:
     """Returns the lowest role that can run every command mentioned in ``text``."""
     if "TONDO_HOME" in text:
         return Role.OPERATOR
@@ -41,7 +41,7 @@ def can_follow(who: Identity, text: str, project: str = "") -> bool:
 
     If ``project`` is empty, a sufficient role in any project is enough.
     """
-    role = role_needed(text)
+    role = required_role_for_hint(text)
     if role is Role.OPERATOR:
         return who.may(role, EVERYWHERE)
     return role is Role.VIEWER or (who.may(role, project) if project else who.may_somewhere(role))
@@ -56,9 +56,9 @@ def hint_for(who: Identity, hint: str, project: str = "") -> str:
     if can_follow(who, hint, project):
         return hint
     sentences = _SENTENCE_END.split(hint)
-    member_steps = [each for each in sentences if role_needed(each) is not Role.OPERATOR]
+    member_steps = [each for each in sentences if required_role_for_hint(each) is not Role.OPERATOR]
     text = " ".join(member_steps)
     if not can_follow(who, text, project):
-        member = "an owner" if role_needed(text) is Role.OWNER else "a developer"
+        member = "an owner" if required_role_for_hint(text) is Role.OWNER else "a developer"
         text = f"Ask {member} of the project to do this. {text}"
     return text if member_steps == sentences else f"{ASK_OPERATOR} {text}".strip()

@@ -66,10 +66,10 @@ class ProviderKeys:
         """Returns the key with this id, or None. Raises Unavailable if the lookup fails."""
         is_known = name in self._keys
         # Callers whose key is already cached don't wait for another thread's refresh.
-        if self._is_due(name) and self._refresh_lock.acquire(blocking=not is_known):
+        if self._needs_refresh(name) and self._refresh_lock.acquire(blocking=not is_known):
             try:
-                if self._is_due(name):
-                    self._read()
+                if self._needs_refresh(name):
+                    self._refresh()
             finally:
                 self._refresh_lock.release()
         key = self._keys.get(name)
@@ -77,13 +77,13 @@ class ProviderKeys:
             raise Unavailable(*self._failure.args)
         return key
 
-    def _is_due(self, key_id: str | None) -> bool:
+    def _needs_refresh(self, key_id: str | None) -> bool:
         if self._refreshed_at is None:
             return True
         wait = _KEY_TTL if key_id in self._keys else _MIN_REFRESH_INTERVAL
         return not 0 <= self._clock.now() - self._refreshed_at < wait
 
-    def _read(self) -> None:
+    def _refresh(self) -> None:
         try:
             self._keys, self._failure = fetch_signing_keys(self._issuer), None
         except Unavailable as error:
@@ -129,7 +129,7 @@ class TokenVerifier:
         self._audiences = list(audiences)
         self._clock = clock
         self._keys = ProviderKeys(issuer, clock)
-        self._decode_cached = lru_cache(_TOKEN_CACHE_SIZE)(self._read)
+        self._decode_cached = lru_cache(_TOKEN_CACHE_SIZE)(self._refresh)
 
     def claims(self, token: str) -> Mapping[str, Any]:
         """Verifies a token and returns its claims.
@@ -144,7 +144,7 @@ class TokenVerifier:
         self._check_times(claims)
         return claims
 
-    def _read(self, token: str, key: PyJWK) -> Mapping[str, Any]:
+    def _refresh(self, token: str, key: PyJWK) -> Mapping[str, Any]:
         try:
             return jwt.decode(
                 token,

@@ -25,7 +25,9 @@ class Signature:
     def fits(self, content: bytes) -> bool:
         """Checks whether the signature is valid for ``content``."""
         try:
-            public = Ed25519PublicKey.from_public_bytes(bytes.fromhex(read_key(self.key)[8:]))
+            public = Ed25519PublicKey.from_public_bytes(
+                bytes.fromhex(validate_public_key(self.key)[8:])
+            )
             public.verify(bytes.fromhex(self.value), content)
         except (BadInput, InvalidSignature, ValueError):
             return False
@@ -34,16 +36,16 @@ class Signature:
 
 def sign(path: Path, content: bytes) -> Signature:
     """Signs bytes with the private key at ``path``, created on first use (mode 0600)."""
-    private = _private_key(path)
+    private = _load_or_create_private_key(path)
     return Signature(_format_public_key(private), private.sign(content).hex())
 
 
 def installation_public_key(path: Path) -> str:
     """Returns this installation's public key, or "" if nothing has been signed yet."""
-    return _format_public_key(_private_key(path)) if path.exists() else ""
+    return _format_public_key(_load_or_create_private_key(path)) if path.exists() else ""
 
 
-def read_key(text: str) -> str:
+def validate_public_key(text: str) -> str:
     """Validates and returns a public key string. Raises BadInput if it is malformed."""
     if not _KEY.fullmatch(text):
         raise BadInput(
@@ -57,7 +59,7 @@ def _format_public_key(private: Ed25519PrivateKey) -> str:
     return f"ed25519:{private.public_key().public_bytes_raw().hex()}"
 
 
-def _private_key(path: Path) -> Ed25519PrivateKey:
+def _load_or_create_private_key(path: Path) -> Ed25519PrivateKey:
     if not path.exists():
         # If another process creates the key first, both must use that one.
         write_private(path, Ed25519PrivateKey.generate().private_bytes_raw().hex(), overwrite=False)

@@ -71,7 +71,7 @@ class SingleSignOn:
                 "the provider has not verified the e-mail address in the token",
                 "Verify the address with the provider, or set sign_on.name_claim to another claim.",
             )
-        if not _is_name(claims.get(claim)):
+        if not _is_valid_name(claims.get(claim)):
             raise Unauthorized(
                 f"token claim {claim!r} does not contain a valid user name",
                 "Add the claim at the provider, or set sign_on.name_claim to another claim.",
@@ -82,7 +82,7 @@ class SingleSignOn:
         claim = self._settings.groups_claim
         value = claims.get(claim) or []
         groups = [value] if isinstance(value, str) else value
-        if not (isinstance(groups, list) and all(map(_is_name, groups))):
+        if not (isinstance(groups, list) and all(map(_is_valid_name, groups))):
             raise Unauthorized(
                 f"the claim {claim!r} in the token is not a list of groups",
                 "Set sign_on.groups_claim to the claim that lists the user's groups.",
@@ -130,6 +130,6 @@ def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
     return info
 
 
-def _is_name(value: Any) -> bool:
+def _is_valid_name(value: Any) -> bool:
     """Checks whether a value is safe to use in member lists and log lines."""
     return isinstance(value, str) and 0 < len(value) <= _MAX_NAME_LENGTH and value.isprintable()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Length, length_text
+from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
@@ -26,7 +26,7 @@ class AlertMethods(OperationClient):
         """Returns the alerts from the last 30 days, newest first."""
         return Listing(self._do(operations.alerts))
 
-    def silence(self, resource: str, length: Length, reason: str = "") -> SilencedResource:
+    def silence(self, resource: str, length: DurationLike, reason: str = "") -> SilencedResource:
         """Silences a resource's alerts temporarily.
 
         Args:
@@ -34,7 +34,7 @@ class AlertMethods(OperationClient):
             length: How long to silence it, such as ``2h``. Pass ``0s`` to remove the silence.
             reason: The reason, recorded in the audit log.
         """
-        request = {"resource": resource, "for": length_text(length), "reason": reason}
+        request = {"resource": resource, "for": format_duration_arg(length), "reason": reason}
         return as_result(self._do(operations.silence, request=request))
 
     def test_alerts(self) -> None:

@@ -9,9 +9,9 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.alerts.results import AlertTestResult, ListedAlert, SilencedResource
 from tondo.app.alerts.service.alerting import silence_alerts
-from tondo.app.alerts.service.delivery import send_test
+from tondo.app.alerts.service.delivery import send_test_alert
 from tondo.app.alerts.service.visibility import visible_alerts
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
@@ -33,7 +33,7 @@ class Silence(BaseModel):
 @operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
 def test_alerts(platform: Platform) -> AlertTestResult:
     """Sends a test alert and its resolution to all receivers to verify delivery."""
-    send_test(platform.clock, platform.settings)
+    send_test_alert(platform.clock, platform.settings)
     return {"sent": True}
 
 
@@ -51,10 +51,10 @@ def silence(platform: Platform, who: Identity, request: Silence) -> SilencedReso
         require_role(who, Role.OPERATOR, EVERYWHERE)
     else:
         kind, _, text = address.partition("/")
-        name = scope_to_caller(platform, who).called(kind_of(kind), text)
+        name = scope_to_caller(platform, who).called(parse_kind(kind), text)
         require_visible(who, platform, {"kind": kind, "name": name})
         with platform.catalog() as catalog:
-            resource = catalog.get(kind_of(kind), name).resource
+            resource = catalog.get(parse_kind(kind), name).resource
         require_role(who, Role.OWNER, resource_project(resource, {}))
         address = resource.address
     until = silence_alerts(platform, address, read_duration_or_zero(request.length), request.reason)

@@ -36,8 +36,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.routes import routes as monitoring_routes
 from tondo.app.streams.routes import routes as stream_routes
 
-_OPEN_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
-PUBLIC_PATHS = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})
+_PUBLIC_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
+PUBLIC_PATHS = frozenset({f"{PREFIX}/v1/sign-on", *_PUBLIC_PAGES})
 """Paths that do not require authentication."""
 
 

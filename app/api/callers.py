@@ -14,10 +14,10 @@ from tondo.serving.errors import Unauthorized
 
 LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})
 """The identity of every caller when access control is off, which is allowed only on loopback."""
-_GROUP = "group:"
-_RESERVED = frozenset({"control", "root", "run", "unknown"})
+_GROUP_PREFIX = "group:"
+_RESERVED_NAMES = frozenset({"control", "root", "run", "unknown"})
 """Audit log actor names that are reserved for the platform and its system users."""
-_EVERYBODY = "*"
+_ALL_USERS = "*"
 """The wildcard for all signed-in users."""
 
 
@@ -60,7 +60,7 @@ class Callers:
         """
         assert self._sign_on is not None
         user = self._sign_on.person(_bearer_token(authorization))
-        if set(user.name) & set(":/ ") or user.name in _RESERVED:
+        if set(user.name) & set(":/ ") or user.name in _RESERVED_NAMES:
             raise Unauthorized(
                 f"{user.name!r} could be mistaken for a group, a key or the platform itself",
                 "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
@@ -92,13 +92,13 @@ class Callers:
         return Delegate(name, roles, groups=submitter.groups, job=submitter.job)
 
     def _roles(self, name: str, groups: Collection[str]) -> dict[str, Role]:
-        names = {name, *(f"{_GROUP}{group}" for group in groups)}
+        names = {name, *(f"{_GROUP_PREFIX}{group}" for group in groups)}
         with self._platform.catalog() as catalog:
             projects = projects_in(catalog.resources("Project"))
         roles = roles_of(names, projects)
         if names & _split_names(self._settings.operators):
             roles[EVERYWHERE] = Role.OPERATOR
-        elif (names | {_EVERYBODY}) & _split_names(self._settings.viewers):
+        elif (names | {_ALL_USERS}) & _split_names(self._settings.viewers):
             roles[EVERYWHERE] = Role.VIEWER
         return roles
 

@@ -71,7 +71,7 @@ class AuthMiddleware:
             send = partial(_send_and_record, request, send)
         try:
             if scope["path"] not in self._public_paths:
-                who = await self._identify(self._authorization(request))
+                who = await self._authenticate(self._authorization(request))
                 caller.set(replace(who, project=request.headers.get(PROJECT_HEADER, "")))
         except Exception as error:
             if scope["type"] == "websocket":
@@ -99,7 +99,7 @@ class AuthMiddleware:
         check_same_origin(request.scope.get("method", "POST"), request.headers)
         return self._sessions.authorization(request.cookies.get(COOKIE, "")) or header
 
-    async def _identify(self, authorization: str) -> Identity:
+    async def _authenticate(self, authorization: str) -> Identity:
         """Authenticates a caller.
 
         Single sign-on has its own thread limit, so API keys still work while the provider hangs.
@@ -134,7 +134,7 @@ class _LimitedBody:
     """Receives a request body, enforcing the per-request and total size limits."""
 
     def __init__(self, middleware: AuthMiddleware, receive: Receive) -> None:
-        self._entrance, self._receive = middleware, receive
+        self._middleware, self._receive = middleware, receive
         self.size = 0
 
     async def receive(self) -> Message:
@@ -142,9 +142,9 @@ class _LimitedBody:
         message = await self._receive()
         size = len(message.get("body", b""))
         self.size += size
-        self._entrance.held += size
+        self._middleware.held += size
         if self.size > MAX_BODY_BYTES:
             raise HTTPException(413)
-        if self._entrance.held > MAX_BUFFERED_BYTES:
+        if self._middleware.held > MAX_BUFFERED_BYTES:
             raise HTTPException(503)
         return message

@@ -59,7 +59,7 @@ def send_folder(
 
     Subfolders named `key=value` become columns.
     """
-    return {"file": _work_store(platform.home).receive_folder(who.name, root)}
+    return {"file": _work_store(platform.home).start_folder_upload(who.name, root)}
 
 
 @routes.add("PATCH", "/folders/{file}", Role.VIEWER, Scope.CHOSEN)

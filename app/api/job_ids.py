@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.results.ray_jobs import RayJobDetails
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.jobs.ray_jobs import CHORES, chosen_id
+from tondo.app.installation.jobs.ray_jobs import CHORES, user_job_id
 from tondo.app.runs.service.request import job_of
 
 _LIST_HINT = "List the jobs: ray job list"
@@ -31,11 +31,11 @@ class Job:
     @property
     def full_id(self) -> str:
         """The fully qualified job id, ``ID@PROJECT``, or the Ray id for an operator's job."""
-        return f"{chosen_id(self.ray_id)}@{self.project}" if self.project else self.ray_id
+        return f"{user_job_id(self.ray_id)}@{self.project}" if self.project else self.ray_id
 
 
 @dataclass(frozen=True, slots=True)
-class JobIds:
+class JobIdResolver:
     """Resolves a caller's job ids to Ray ids. ``fetch`` looks up a job by its Ray id."""
 
     who: Identity
@@ -45,9 +45,9 @@ class JobIds:
         """Finds a job by ``ID`` or ``ID@PROJECT``. Raises NotFound, or BadInput if ambiguous."""
         id, _, project = name.partition("@")
         if project:
-            matches = [job for job in self._visible(id, [project]) if job.project == project]
+            matches = [job for job in self._find_visible(id, [project]) if job.project == project]
         else:
-            matches = self._visible(id, self.who.roles)
+            matches = self._find_visible(id, self.who.roles)
         if not matches:
             raise NotFound(f'Job "{name}" not found', _LIST_HINT)
         if len(matches) > 1 and not self.who.may(Role.VIEWER, EVERYWHERE):
@@ -60,7 +60,7 @@ class JobIds:
         if id.startswith(job_of("")):
             hint = "Choose another id."
             raise BadInput(f"ids that start with {job_of('')} are reserved for training runs", hint)
-        if self._visible(id, [*self.who.roles, project]):
+        if self._find_visible(id, [*self.who.roles, project]):
             hint = "Choose another id, or omit it to generate one."
             raise BadInput(f'a job with the id "{id}" already exists', hint)
         if self.who.may(Role.OPERATOR, EVERYWHERE):  # they can see every job, so the id is free
@@ -74,13 +74,16 @@ class JobIds:
         visible = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
         if self.who.may(Role.VIEWER, EVERYWHERE):
             return [(job.ray_id, job) for job in visible]
-        id_counts = Counter(chosen_id(job.ray_id) for job in visible)
+        id_counts = Counter(user_job_id(job.ray_id) for job in visible)
         return [
-            (job.full_id if id_counts[chosen_id(job.ray_id)] > 1 else chosen_id(job.ray_id), job)
+            (
+                job.full_id if id_counts[user_job_id(job.ray_id)] > 1 else user_job_id(job.ray_id),
+                job,
+            )
             for job in visible
         ]
 
-    def _visible(self, id: str, projects: Iterable[str]) -> list[Job]:
+    def _find_visible(self, id: str, projects: Iterable[str]) -> list[Job]:
         ray_ids = [id, *(f"{id}@{each}" for each in sorted({*projects} - {"", EVERYWHERE}))]
         jobs = (self.fetch(each) for each in ray_ids)
         return [job for job in jobs if job and self.who.may(Role.VIEWER, job.project)]

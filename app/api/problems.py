@@ -38,7 +38,7 @@ def handle_request_error(request: Request, error: Exception) -> Response:
     if isinstance(error, WrappedError) and isinstance(error.__cause__, Exception):
         error = error.__cause__  # its details belong in the log, not in the response
     public_error = _translate_error(request, error)
-    _record(request, error, public_error)
+    _audit_failure(request, error, public_error)
     if not isinstance(public_error, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
         who = caller.get()
@@ -53,10 +53,10 @@ def handle_request_error(request: Request, error: Exception) -> Response:
     return Response(body, status, headers, media_type=PROBLEM_JSON.decode())
 
 
-def _record(request: Request, error: Exception, public_error: Exception) -> None:
+def _audit_failure(request: Request, error: Exception, public_error: Exception) -> None:
     """Records a denied request or a failed change, unless it is already in the audit log."""
-    is_denied = outcome_of(error) == REFUSED or _may_hide(request, error)
-    if is_recorded(error) or not (is_denied or _is_change(request)):
+    is_denied = outcome_of(error) == REFUSED or _is_possible_denial(request, error)
+    if is_recorded(error) or not (is_denied or _is_write_request(request)):
         return
     refusals: Refusals = request.app.state.refusals
     path, identity = request.scope["path"], caller.get()
@@ -74,16 +74,16 @@ def _record(request: Request, error: Exception, public_error: Exception) -> None
     refusals.add(Refusal(actor, interface, path, summary, reason_for(public_error), is_denied))
 
 
-def _may_hide(request: Request, error: Exception) -> bool:
+def _is_possible_denial(request: Request, error: Exception) -> bool:
     """Checks whether a 404 could be a disguised access denial.
 
     Some routes do their own access checks and report other projects' resources as not found.
     """
     is_checked = SUBJECTS.keys() & request.path_params.keys()
-    return isinstance(error, NotFound) and not is_checked and not _sees_all()
+    return isinstance(error, NotFound) and not is_checked and not _can_view_all_projects()
 
 
-def _is_change(request: Request) -> bool:
+def _is_write_request(request: Request) -> bool:
     endpoint = request.scope.get("endpoint")
     is_read = request.method in ("GET", "HEAD")
     return endpoint is not None and not is_read and getattr(endpoint, "changes", True)
@@ -134,12 +134,12 @@ def sanitize_error(error: Exception) -> Exception:
         return BadInput(message, "Numbers must fit in 64 bits, and strings must be valid Unicode.")
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
         error.hint = hint_for(who, error.hint)
-    if isinstance(error, TondoError) and not _sees_all():
+    if isinstance(error, TondoError) and not _can_view_all_projects():
         error.what, error.hint = strip_suggestions(error.what), strip_suggestions(error.hint)
     return BadInput(error.what, error.hint) if isinstance(error, AppError) else error
 
 
-def _sees_all() -> bool:
+def _can_view_all_projects() -> bool:
     identity = caller.get()
     return identity is not None and identity.may(Role.VIEWER, EVERYWHERE)
 

@@ -21,7 +21,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.entrance import WS_POLICY_VIOLATION
-from tondo.app.api.job_ids import Job, JobIds
+from tondo.app.api.job_ids import Job, JobIdResolver
 from tondo.app.api.results.ray_jobs import (
     DeletedRayJob,
     RayJobDetails,
@@ -42,7 +42,7 @@ from tondo.app.installation.jobs.submitters import (
     Delegate,
     is_set_by_platform,
     submitter_for,
-    variables_for,
+    submitter_variables,
 )
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import require_role, scope_to_caller
@@ -114,17 +114,23 @@ async def send_package(
 @routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN, result=SubmittedRayJob)
 def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -> Response:
     """Submits a job to the ``project`` in its metadata, or to the caller's only project."""
-    metadata = {k: v for k, v in (request.metadata or {}).items() if k not in ray_jobs.RESERVED}
-    project = _project_for(platform, who, metadata.get(ray_jobs.PROJECT, ""))
+    metadata = {
+        k: v
+        for k, v in (request.metadata or {}).items()
+        if k not in ray_jobs.RESERVED_METADATA_KEYS
+    }
+    project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT, ""))
     metadata |= {ray_jobs.PROJECT: project, "by": who.name}
     if parent := who.job if isinstance(who, Delegate) else "":
         metadata[ray_jobs.PARENT] = parent
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
-    attempt = audit_attempt(platform, _KIND, id, "submit", _program(request.entrypoint))
+    attempt = audit_attempt(platform, _KIND, id, "submit", _entrypoint_program(request.entrypoint))
     with attempt, job_admission(platform, project, parent):  # the lock also reserves the id
-        ray_id = _ids(platform, who).for_new_job(id, project)
+        ray_id = _job_id_resolver(platform, who).for_new_job(id, project)
         submitter = submitter_for(platform, who, project)
-        identity = variables_for(submitter and replace(submitter, job=ray_id, host=http.url.netloc))
+        identity = submitter_variables(
+            submitter and replace(submitter, job=ray_id, host=http.url.netloc)
+        )
         job = _with_identity(request.model_dump(exclude_none=True), identity)
         body = orjson.dumps(job | {"submission_id": ray_id, "metadata": metadata})
         response = _forward_change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
@@ -160,7 +166,7 @@ def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
     return environment
 
 
-def _program(entrypoint: str) -> str:
+def _entrypoint_program(entrypoint: str) -> str:
     """Extracts the script or module name from an entrypoint.
 
     Arguments and environment variables are omitted, because they may contain secrets.
@@ -177,19 +183,22 @@ def list_jobs(platform: PlatformDep, who: Caller) -> list[RayJobDetails]:
     jobs = (
         Job(data["submission_id"] or "", data, _job_project(data, families)) for data in details
     )
-    return [_job_details(who, job, name) for name, job in _ids(platform, who).list_visible(jobs)]
+    return [
+        _job_details(who, job, name)
+        for name, job in _job_id_resolver(platform, who).list_visible(jobs)
+    ]
 
 
 @routes.add("GET", "/jobs/{job}", Role.VIEWER, Scope.CHOSEN)
 def show_job(platform: PlatformDep, who: Caller, job: JobName) -> RayJobDetails:
     """Returns a job's details, including its status and any failure reason."""
-    return _job_details(who, _ids(platform, who).find(job), job)
+    return _job_details(who, _job_id_resolver(platform, who).find(job), job)
 
 
 @routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN, result=RayJobLogs)
 def logs(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Returns a job's logs."""
-    ray_id = _ids(platform, who).find(job).ray_id
+    ray_id = _job_id_resolver(platform, who).find(job).ray_id
     response = _forward(platform, "GET", f"jobs/{ray_id}/logs")
     text = _restore_job_id(bytes(response.body).decode(), ray_id)
     return Response(text, response.status_code, media_type=response.media_type)
@@ -201,7 +210,7 @@ async def follow(socket: WebSocket, job: str) -> None:
     platform, who = socket.app.state.platform, caller.get()
     assert who is not None, "the middleware has not authenticated the caller"
     try:
-        ray_id = (await run_in_threadpool(_ids(platform, who).find, job)).ray_id
+        ray_id = (await run_in_threadpool(_job_id_resolver(platform, who).find, job)).ray_id
         client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
     except TondoError:
         await socket.close(WS_POLICY_VIOLATION)
@@ -237,7 +246,7 @@ def _authorize_change(platform: Platform, who: Identity, name: str) -> str:
 
     Jobs without a project require the operator role.
     """
-    job = _ids(platform, who).find(name)
+    job = _job_id_resolver(platform, who).find(name)
     require_role(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
     return job.ray_id
 
@@ -255,10 +264,10 @@ def _forward_change(
 
 def _restore_job_id(text: str, ray_id: str) -> str:
     """Replaces the Ray id in ``text`` with the id that the submitter chose."""
-    return text.replace(ray_id, ray_jobs.chosen_id(ray_id))
+    return text.replace(ray_id, ray_jobs.user_job_id(ray_id))
 
 
-def _project_for(platform: Platform, who: Identity, requested_project: str) -> str:
+def _resolve_job_project(platform: Platform, who: Identity, requested_project: str) -> str:
     """Returns a new job's project, or "" for an operator's job.
 
     Raises BadInput if the project is ambiguous, Forbidden if the caller cannot run code in it, and
@@ -275,7 +284,7 @@ def _project_for(platform: Platform, who: Identity, requested_project: str) -> s
     return project
 
 
-def _ids(platform: Platform, who: Identity) -> JobIds:
+def _job_id_resolver(platform: Platform, who: Identity) -> JobIdResolver:
     def fetch(ray_id: str) -> Job | None:
         response = _forward(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
         if response.status_code == 404:
@@ -286,7 +295,7 @@ def _ids(platform: Platform, who: Identity) -> JobIds:
         data: RayJobDetails = orjson.loads(response.body)
         return Job(ray_id, data, _job_project(data, projects_by_family(platform)))
 
-    return JobIds(who, fetch)
+    return JobIdResolver(who, fetch)
 
 
 def _job_project(job: RayJobDetails, families: Mapping[str, str]) -> str:
@@ -303,7 +312,7 @@ def _job_details(who: Identity, job: Job, name: str) -> RayJobDetails:
         data["submission_id"] = name
     metadata = data["metadata"] or {}
     if parent := metadata.get(ray_jobs.PARENT):
-        data["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.chosen_id(parent)}
+        data["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.user_job_id(parent)}
     return data
 
 

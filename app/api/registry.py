@@ -8,27 +8,27 @@ from tondo.app.operations.declaring import AnyOperation, operations_in
 
 
 @dataclass(frozen=True, slots=True)
-class Area:
+class ApiArea:
     """An operation's OpenAPI tag and MCP tool name prefix. Both are public API."""
 
     tag: str
     tool_prefix: str
 
 
-_DATA = Area("Data", "data")
-_LAKE = Area("Data", "lake")
-_MODELS = Area("Models", "models")
-_PEOPLE = Area("Administration", "people")
-_PLATFORM = Area("Operations", "platform")
-_RESOURCES = Area("Resources", "resources")
+_DATA = ApiArea("Data", "data")
+_LAKE = ApiArea("Data", "lake")
+_MODELS = ApiArea("Models", "models")
+_ADMINISTRATION = ApiArea("Administration", "people")
+_PLATFORM = ApiArea("Operations", "platform")
+_RESOURCES = ApiArea("Resources", "resources")
 
 _MODULES = {
     "resources.operations": _RESOURCES,
     "projects.operations": _RESOURCES,
-    "discovery.operations": Area("Features", "features"),
+    "discovery.operations": ApiArea("Features", "features"),
     "data.operations": _DATA,
     "streams.operations": _DATA,
-    "operations.files_and_work": Area("Data", "files"),
+    "operations.files_and_work": ApiArea("Data", "files"),
     "models.operations": _MODELS,
     "diagnostics.operations": _PLATFORM,
     "deployments.operations": _PLATFORM,
@@ -37,15 +37,15 @@ _MODULES = {
     "alerts.operations": _PLATFORM,
     "runs.operations": _PLATFORM,
     "automation.operations": _PLATFORM,
-    "llm.operations": Area("GenAI Gateway", "llm"),
-    "audit.operations": _PEOPLE,
-    "keys.operations": _PEOPLE,
+    "llm.operations": ApiArea("GenAI Gateway", "llm"),
+    "audit.operations": _ADMINISTRATION,
+    "keys.operations": _ADMINISTRATION,
 }
 """The modules of ``tondo.app`` that declare operations, in the order of the OpenAPI document."""
 
 _OVERRIDES = {
     "GET /health": _MODELS,
-    "GET /home": Area("Operations", "overview"),
+    "GET /home": ApiArea("Operations", "overview"),
     "GET /sets": _LAKE,
     "GET /sets/{id}": _LAKE,
     "GET /tables": _LAKE,
@@ -57,7 +57,7 @@ _OVERRIDES = {
 """Operations whose area differs from their module's, for backward compatibility."""
 
 
-def all_operations() -> list[tuple[Area, AnyOperation]]:
+def all_operations() -> list[tuple[ApiArea, AnyOperation]]:
     """Returns every operation with its area."""
     return [
         (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)

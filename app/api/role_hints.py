@@ -7,21 +7,21 @@ from tondo.app.installation.settings import Settings
 from tondo.app.runs.service.sent_code import authorize_code_upload
 from tondo.serving.errors import Forbidden
 
-_SENDS_CODE = {
+_CODE_UPLOAD_ROUTES = {
     ("GET", "/packages/{protocol}/{package}"),
     ("PUT", "/packages/{protocol}/{package}"),
     ("POST", "/jobs/"),
 }
-_MAY_SEND_CODE = {("POST", "/runs"), ("POST", "/families/{family}/imports")}
+_OPTIONAL_CODE_UPLOAD_ROUTES = {("POST", "/runs"), ("POST", "/families/{family}/imports")}
 
 
 def add_role_hint(
     settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden
 ) -> None:
     """Adds the required role to a Forbidden error's hint, or raises a more specific error."""
-    if route in _SENDS_CODE:
+    if route in _CODE_UPLOAD_ROUTES:
         authorize_code_upload(settings, who, None)
-    elif route in _MAY_SEND_CODE:
+    elif route in _OPTIONAL_CODE_UPLOAD_ROUTES:
         upload_requires_owner = settings.training.sent_code == "on"
         actions = "Sending code or promoting" if upload_requires_owner else "Promoting"
         error.hint += f" {actions} needs the owner role."

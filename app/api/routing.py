@@ -43,7 +43,7 @@ class RouteAccess:
 
     def check(self, request: Request) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
-        platform, who, path = _platform(request), _identity(), request.path_params
+        platform, who, path = _platform(request), _current_identity(), request.path_params
         try:
             path.update(check_caller(platform, who, self.role, self.scope, path))
         except Forbidden as error:
@@ -126,10 +126,10 @@ class Routes(APIRouter):
         declare = self.add(
             operation.method, operation.path, operation.role, operation.scope, **options
         )
-        declare(_handler(operation))
+        declare(_build_handler(operation))
 
 
-def _handler(operation: AnyOperation) -> Callable[..., Any]:
+def _build_handler(operation: AnyOperation) -> Callable[..., Any]:
     """Wraps an operation in a FastAPI handler with a matching signature."""
 
     def handler(platform: Platform, who: Identity, **arguments: Any) -> Any:
@@ -163,14 +163,14 @@ def _platform(request: Request) -> Platform:
     return platform
 
 
-def _identity() -> Identity:
+def _current_identity() -> Identity:
     identity = caller.get()
     assert identity is not None, "the caller has not been authenticated"
     return identity
 
 
-async def _caller() -> Identity:
-    return _identity()
+async def _get_caller() -> Identity:
+    return _current_identity()
 
 
 async def _get_platform(request: Request) -> Platform:
@@ -179,5 +179,5 @@ async def _get_platform(request: Request) -> Platform:
 
 PlatformDep = Annotated[Platform, Depends(_get_platform)]
 """The FastAPI dependency that provides the platform."""
-Caller = Annotated[Identity, Depends(_caller)]
+Caller = Annotated[Identity, Depends(_get_caller)]
 """The FastAPI dependency that provides the authenticated caller."""

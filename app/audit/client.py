@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Length, since_text
+from tondo.app.client.arguments import DurationLike, format_since_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing
 from tondo.features.system.lazy import lazy_module
@@ -21,7 +21,7 @@ class AuditMethods(OperationClient):
     """Audit log methods shared by ``Store`` and ``Remote``."""
 
     def audit(
-        self, of: str = "", actor: str = "", since: datetime | Length = ""
+        self, of: str = "", actor: str = "", since: datetime | DurationLike = ""
     ) -> Listing[AuditLogEntry]:
         """Lists changes to resources and model versions, oldest first.
 
@@ -31,7 +31,9 @@ class AuditMethods(OperationClient):
             actor: Only list changes by this user.
             since: A start time, or a duration such as ``7d`` for the last week.
         """
-        return Listing(self._do(operations.audit, of=of, actor=actor, since=since_text(since)))
+        return Listing(
+            self._do(operations.audit, of=of, actor=actor, since=format_since_arg(since))
+        )
 
     def verify_audit(self) -> Listing[AuditLogVerification]:
         """Checks every audit log for tampering. ``problem`` is empty for an intact log."""

@@ -33,10 +33,10 @@ def audit(
 @operation("GET", "/audit/verification", Role.OPERATOR)
 def verify_audit(platform: Platform) -> list[AuditLogVerification]:
     """Checks the audit logs for tampering."""
-    return _audit_logs(platform)
+    return _verify_all_logs(platform)
 
 
-def _audit_logs(platform: Platform) -> list[AuditLogVerification]:
+def _verify_all_logs(platform: Platform) -> list[AuditLogVerification]:
     """Verifies every audit log, including the gateway's."""
     rows = verify(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):

@@ -35,14 +35,14 @@ async def changes(
     """Returns the changes after the ``since`` token, and a token for the next page."""
     deadline = monotonic() + wait
     while True:
-        page = await run_in_threadpool(_changes, platform, who, since, limit)
+        page = await run_in_threadpool(_visible_changes, platform, who, since, limit)
         if page["changes"] or monotonic() >= deadline:
             return page
         since = page["next"]
         await asyncio.sleep(_POLL_S)
 
 
-def _changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
+def _visible_changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
     """Returns a page of the changes that the caller may view.
 
     Changes to deleted resources are visible only to callers with access to all projects.

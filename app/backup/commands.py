@@ -44,11 +44,11 @@ def backup(
 
     Files that are unchanged since the folder's last backup take no extra space.
     """
-    from tondo.app.backup.service.making import back_up, existing_home
+    from tondo.app.backup.service.making import back_up, require_home
     from tondo.app.backup.service.stored import back_up_to_storage, is_storage_url, to_local_path
     from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
 
-    existing_home(platform())
+    require_home(platform())
     location = _absolute_location(folder)
     attempt = audit_attempt(platform(), PLATFORM, "backup", "back up", location, required=False)
     with attempt, progress("backup", in_logs=True) as advance:
@@ -76,7 +76,7 @@ def restore(
 
     The current home is renamed, not deleted.
     """
-    from tondo.app.backup.service.restored_audit import carry_over
+    from tondo.app.backup.service.restored_audit import preserve_audit_log
     from tondo.app.backup.service.restoring import audit_failed_restore, backup_locations
     from tondo.app.backup.service.restoring import restore as bring_back
     from tondo.app.backup.service.stored import download_backup, is_storage_url, to_local_path
@@ -90,7 +90,7 @@ def restore(
         locations: list[str] = []
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             locations = backup_locations(platform())
-        result = bring_back(platform(), folder, advance, carry_over)
+        result = bring_back(platform(), folder, advance, preserve_audit_log)
     record_change(platform(), PLATFORM, "backup", "restore", _absolute_location(place))
     # The restored audit log does not list later backups, which erasures must still find.
     for location in sorted({*locations} - {*backup_locations(platform())}):

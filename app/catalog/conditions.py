@@ -37,11 +37,11 @@ _ARITHMETIC: Mapping[type[ast.operator], Callable[[float, float], float]] = {
     ast.Mult: operator.mul,
     ast.Div: operator.truediv,
 }
-_NUMBER, _TEXT, _BOOLEAN, _GROUP = "a number", "a string", "true or false", "a group"
+_NUMBER, _STRING, _BOOLEAN, _GROUP = "a number", "a string", "true or false", "a group"
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ConditionResult:
     """The result of a condition and the values of the variables that it references."""
 
     holds: bool
@@ -53,17 +53,19 @@ class Outcome:
         return ", ".join(f"{name} is {_format_value(value)}" for name, value in self.values.items())
 
 
-def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({})) -> Outcome:
+def evaluate(
+    condition: str, facts: Facts, choices: Choices = MappingProxyType({})
+) -> ConditionResult:
     """Evaluates a condition. Raises BadInput if it is invalid."""
     evaluator = _Evaluator(facts, choices)
     try:
-        result = evaluator.truth(ast.parse(condition.strip(), mode="eval").body)
+        result = evaluator.evaluate_boolean(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
         reason = getattr(error, "msg", error)
         raise BadInput(f"{condition!r} is not a condition: {reason}", _EXAMPLE) from None
     except (MemoryError, RecursionError):
         raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
-    return Outcome(result is True, evaluator.values)
+    return ConditionResult(result is True, evaluator.values)
 
 
 def check(condition: str, examples: Facts, choices: Choices) -> None:
@@ -89,31 +91,34 @@ class _Evaluator:
     choices: Choices
     values: dict[str, Any] = field(default_factory=dict)
 
-    def truth(self, node: ast.expr) -> bool | None:
+    def evaluate_boolean(self, node: ast.expr) -> bool | None:
         """Evaluates a node as a boolean. A group such as ``champion`` is true if it exists."""
-        value = self._value(node)
+        value = self._evaluate(node)
         is_group = isinstance(value, Mapping) and not isinstance(value, defaultdict)
         if isinstance(node, ast.Name) and (value is None or is_group):
             return value is not None
         return self._require_type(_BOOLEAN, node, value)  # type: ignore[no-any-return]
 
-    def _value(self, node: ast.expr) -> Any:
+    def _evaluate(self, node: ast.expr) -> Any:
         match node:
             case ast.Constant(value=bool() | int() | float() | str() as value):
                 return value
             case ast.Name() | ast.Attribute() | ast.Subscript(slice=ast.Constant(value=str())):
                 return self._resolve_name(node)
             case ast.BoolOp(op=op, values=parts):
-                return _combine([self.truth(part) for part in parts], isinstance(op, ast.Or))
+                return _combine(
+                    [self.evaluate_boolean(part) for part in parts], isinstance(op, ast.Or)
+                )
             case ast.UnaryOp(op=ast.Not(), operand=part):
-                is_true = self.truth(part)
+                is_true = self.evaluate_boolean(part)
                 return None if is_true is None else not is_true
             case ast.UnaryOp(op=ast.USub(), operand=part):
-                number = self._require_type(_NUMBER, part, self._value(part))
+                number = self._require_type(_NUMBER, part, self._evaluate(part))
                 return None if number is None else -number
             case ast.BinOp(left=left, op=op, right=right) if type(op) in _ARITHMETIC:
                 numbers = [
-                    self._require_type(_NUMBER, part, self._value(part)) for part in (left, right)
+                    self._require_type(_NUMBER, part, self._evaluate(part))
+                    for part in (left, right)
                 ]
                 return None if None in numbers else _apply_arithmetic(op, *numbers)
             case ast.Compare(left=left, ops=ops, comparators=others):
@@ -132,15 +137,15 @@ class _Evaluator:
     def _lookup(self, node: ast.expr) -> Any:
         match node:
             case ast.Name(id=name):
-                return _member(self.facts, name, name)
+                return _get_member(self.facts, name, name)
             case ast.Attribute(value=whole, attr=name):
-                return _member(self._lookup(whole), name, ast.unparse(node))
+                return _get_member(self._lookup(whole), name, ast.unparse(node))
             case ast.Subscript(value=whole, slice=ast.Constant(value=str() as name)):
-                return _member(self._lookup(whole), name, ast.unparse(node))
+                return _get_member(self._lookup(whole), name, ast.unparse(node))
         raise BadInput(f"{ast.unparse(node)!r} has no attributes", _EXAMPLE)
 
     def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
-        left_value = self._scalar(left)
+        left_value = self._evaluate_scalar(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
             members = [self._right_operand(left, left_value, each) for each in right.elts]
             is_in = _combine(
@@ -155,9 +160,9 @@ class _Evaluator:
 
     def _right_operand(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
         """Evaluates the right operand and checks that it is compatible with the left."""
-        right_value = self._scalar(right)
+        right_value = self._evaluate_scalar(right)
         if left_value is not None:
-            self._require_type(_kind(left_value), right, right_value)
+            self._require_type(_type_name(left_value), right, right_value)
         for node, opposite in ((left, right), (right, left)):
             allowed = self.choices.get(ast.unparse(node))
             if allowed and isinstance(opposite, ast.Constant) and opposite.value not in allowed:
@@ -165,9 +170,9 @@ class _Evaluator:
                 raise BadInput(message, did_you_mean(str(opposite.value), allowed, "values"))
         return right_value
 
-    def _scalar(self, node: ast.expr) -> Any:
+    def _evaluate_scalar(self, node: ast.expr) -> Any:
         """Evaluates a node to a scalar. Raises BadInput for a group."""
-        value = self._value(node)
+        value = self._evaluate(node)
         if isinstance(value, Mapping):
             message = f"{ast.unparse(node)!r} is a group, which cannot be compared"
             raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE}")
@@ -175,9 +180,11 @@ class _Evaluator:
 
     def _require_type(self, kind: str, node: ast.expr, value: Any) -> Any:
         """Returns ``value`` after checking that it is None or has the expected type."""
-        if value is None or _kind(value) == kind:
+        if value is None or _type_name(value) == kind:
             return value
-        raise BadInput(f"{ast.unparse(node)!r} is {_kind(value)}, but should be {kind}", _EXAMPLE)
+        raise BadInput(
+            f"{ast.unparse(node)!r} is {_type_name(value)}, but should be {kind}", _EXAMPLE
+        )
 
 
 def _apply_arithmetic(op: ast.operator, left: float, right: float) -> float | None:
@@ -199,22 +206,22 @@ def _combine(operands: list[bool | None], is_or: bool) -> bool | None:
     return None if None in operands else not is_or
 
 
-def _member(parent: Any, name: str, path: str) -> Any:
+def _get_member(parent: Any, name: str, path: str) -> Any:
     if parent is None:
         return None
     if not isinstance(parent, Mapping):
-        raise BadInput(f"{path!r}: {_kind(parent)} has no attributes", _EXAMPLE)
+        raise BadInput(f"{path!r}: {_type_name(parent)} has no attributes", _EXAMPLE)
     if name not in parent and not isinstance(parent, defaultdict):
         raise BadInput(f"unknown name {path!r}", did_you_mean(name, parent, "names"))
     return parent[name]
 
 
-def _kind(value: Any) -> str:
+def _type_name(value: Any) -> str:
     if isinstance(value, bool):
         return _BOOLEAN
     if isinstance(value, int | float):
         return _NUMBER
-    return _TEXT if isinstance(value, str) else _GROUP
+    return _STRING if isinstance(value, str) else _GROUP
 
 
 def _format_value(value: Any) -> str:

@@ -19,14 +19,14 @@ from tondo.features.durations import DAY
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
-_FIELDS = 5
+_FIELD_COUNT = 5
 
 
 def check_cron(cron: str) -> None:
     """Raises BadInput if ``cron`` is not a five-field cron expression or never fires."""
     try:
-        if len(cron.split()) != _FIELDS:
-            raise CronSimError(f"expected {_FIELDS} fields, got {len(cron.split())}")
+        if len(cron.split()) != _FIELD_COUNT:
+            raise CronSimError(f"expected {_FIELD_COUNT} fields, got {len(cron.split())}")
         next(CronSim(cron, _EPOCH))
     except CronSimError as error:
         raise BadInput(f"{cron!r} is not a cron expression: {error}", _EXAMPLE) from None

@@ -54,7 +54,7 @@ def views_in(resources: Iterable[Resource]) -> list[FeatureView]:
     return [view for view in definitions if isinstance(view, FeatureView)]
 
 
-def members_of(service: FeatureService) -> set[str]:
+def service_view_names(service: FeatureService) -> set[str]:
     """Returns the names of the views in a feature service."""
     names = set()
     for member in service.views:
@@ -65,7 +65,7 @@ def members_of(service: FeatureService) -> set[str]:
     return names
 
 
-def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Resource]:
+def refresh_nested_definitions(changed: Resource, others: Iterable[Resource]) -> list[Resource]:
     """Returns ``changed`` and every resource that embeds it, with nested definitions refreshed.
 
     For example, a view embeds its entity and its source. ``others`` are the current resources.
@@ -79,13 +79,13 @@ def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Re
     for resource in sort_definitions([changed, *rest]):
         definition = resource.definition
         assert definition is not None
-        updated = current[resource.address] = _with_parts(definition, current)
+        updated = current[resource.address] = _refresh_nested(definition, current)
         if resource is changed or updated != definition:
             resources.append(replace(resource, spec=resource_from_definition(updated).spec))
     return resources
 
 
-def _with_parts(definition: Definition, current: Mapping[str, Definition]) -> Definition:
+def _refresh_nested(definition: Definition, current: Mapping[str, Definition]) -> Definition:
     def refresh(part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
         latest = current.get(address)

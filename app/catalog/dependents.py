@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tondo.app.catalog.chains import is_part_of
-from tondo.app.catalog.definitions import members_of
+from tondo.app.catalog.definitions import service_view_names
 from tondo.app.catalog.experiment_status import is_experiment_on
 from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.selecting import is_pattern
@@ -37,11 +37,13 @@ def dependencies_of(resource: Resource) -> set[str]:
     if isinstance(definition, FeatureView):
         return {f"Entity/{definition.entity.name}", f"Source/{definition.source.name}"}
     if isinstance(definition, FeatureService):
-        return _views(members_of(definition))
+        return _view_addresses(service_view_names(definition))
     if isinstance(definition, RequestView):
         inputs = (name for feature in definition.features.values() for name in feature.names())
         view_refs = (ref[1:] for ref in inputs if ref.startswith("@") and ":" in ref)
-        return _views(view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs)
+        return _view_addresses(
+            view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs
+        )
     reference = referenced_resource(resource)
     return set() if reference is None or is_pattern(reference[1]) else {"/".join(reference)}
 
@@ -73,7 +75,7 @@ REFERENCE_FIELDS = {
 """Maps each resource kind to its default (referenced kind, spec field) pair."""
 
 
-def _views(names: Iterable[str]) -> set[str]:
+def _view_addresses(names: Iterable[str]) -> set[str]:
     """Returns the FeatureView and RequestView address for each name.
 
     The two kinds share a namespace, so at most one address per name exists.

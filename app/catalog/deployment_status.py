@@ -15,7 +15,7 @@ DEGRADED, ROLLING_BACK, ROLLED_BACK = "Degraded", "RollingBack", "RolledBack"
 SUPERSEDED = "Superseded"
 IN_STAGE = (SHADOW, CANARY, INCONCLUSIVE)
 """Phases in which a new version is served alongside the current version, unless paused."""
-_OUTAGE = "nothing answers: "
+_OUTAGE_PREFIX = "nothing answers: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,17 +187,17 @@ def status_of(progress: RolloutProgress, now: int, previous: Status) -> Status:
     old_serving = previous.condition("Serving")
     if progress.outage and old_serving is not None and not old_serving.status:
         timestamped[1] = replace(timestamped[1], at=old_serving.at)  # an outage lasts across phases
-    return Status(progress.generation, phase, tuple(timestamped), _detail(progress))
+    return Status(progress.generation, phase, tuple(timestamped), _serialize_progress(progress))
 
 
 def _serving_message(progress: RolloutProgress) -> str:
     if progress.outage:
-        return f"{_OUTAGE}{progress.outage}"
+        return f"{_OUTAGE_PREFIX}{progress.outage}"
     current = progress.serving or progress.pushed
     return f"version {current.version} answers" if current else "nothing answers"
 
 
-def _detail(progress: RolloutProgress) -> dict[str, Any]:
+def _serialize_progress(progress: RolloutProgress) -> dict[str, Any]:
     """Serializes the progress for the status detail."""
     is_timed = progress.stage >= 0 or (progress.phase == VALIDATING and progress.began)
     verdict = progress.verdict and asdict(progress.verdict)
@@ -233,9 +233,9 @@ def progress_of(status: Status) -> RolloutProgress:
     return RolloutProgress(
         phase=detail.get("paused") or status.phase or PENDING,
         generation=status.observed_generation,
-        target=_candidate(detail.get("target")),
-        serving=_candidate(detail.get("serving")),
-        previous=_candidate(detail.get("previous")),
+        target=_parse_candidate(detail.get("target")),
+        serving=_parse_candidate(detail.get("serving")),
+        previous=_parse_candidate(detail.get("previous")),
         verdict=ValidationVerdict(**verdict, transient="transient" in detail) if verdict else None,
         since=int(detail.get("since", 0)),
         message=ready.message if ready else "",
@@ -247,11 +247,11 @@ def progress_of(status: Status) -> RolloutProgress:
         paused="paused" in detail,
         counts=detail.get("counts", {}),
         retries=int(detail.get("retries", 0)),
-        outage=serving.message.partition(_OUTAGE)[2] if serving else "",
+        outage=serving.message.partition(_OUTAGE_PREFIX)[2] if serving else "",
     )
 
 
-def _candidate(data: Mapping[str, Any] | None) -> Candidate | None:
+def _parse_candidate(data: Mapping[str, Any] | None) -> Candidate | None:
     return Candidate(data["version"], data["digest"]) if data else None
 
 

@@ -23,10 +23,10 @@ from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
 
-_DURATIONS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"})
-_DERIVED = frozenset({"name", "keys", "types", "joined"})
+_DURATION_FIELDS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"})
+_DERIVED_FIELDS = frozenset({"name", "keys", "types", "joined"})
 """Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
-_WIDTH = 92
+_MAX_LINE_WIDTH = 92
 """Maximum width of a diff line, so that it fits in 100 columns when indented."""
 
 
@@ -45,7 +45,7 @@ class Difference:
 
 def differences(old: Resource | None, new: Resource | None) -> tuple[Difference, ...]:
     """Returns the fields that differ. Pass None for a resource that does not exist."""
-    before, after = _fields_of(old), _fields_of(new)
+    before, after = _flatten_resource(old), _flatten_resource(new)
     names = dict.fromkeys([*after, *before])
     pairs = (Difference(name, before.get(name), after.get(name)) for name in names)
     return tuple(each for each in pairs if each.old != each.new)
@@ -56,7 +56,7 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
 
     A view, for example, contains its entity and its source.
     """
-    before, after = _parts_of(old), _parts_of(new)
+    before, after = _nested_definitions(old), _nested_definitions(new)
     return tuple(a for a, data in after.items() if a in before and before[a] != data)
 
 
@@ -83,7 +83,7 @@ def changed_fields(
     return changed
 
 
-def _fields_of(resource: Resource | None) -> dict[str, Any]:
+def _flatten_resource(resource: Resource | None) -> dict[str, Any]:
     if resource is None:
         return {}
     definition = resource.definition
@@ -100,9 +100,9 @@ def _fields_of(resource: Resource | None) -> dict[str, Any]:
 def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
     for field in fields(definition):
         value = getattr(definition, field.name)
-        if field.name in _DURATIONS and value is not None:
+        if field.name in _DURATION_FIELDS and value is not None:
             yield field.name, duration(value)
-        elif field.name not in _DERIVED:
+        elif field.name not in _DERIVED_FIELDS:
             yield from _flatten(field.name, value)
 
 
@@ -126,7 +126,7 @@ def _display_value(value: Any) -> Any:
     return getattr(value, "name", value)  # nested definitions are shown by name
 
 
-def _parts_of(resource: Resource | None) -> dict[str, Any]:
+def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
     definition = resource.definition if resource is not None else None
     parts: list[Any] = []
     if isinstance(definition, Source):
@@ -141,10 +141,14 @@ def _parts_of(resource: Resource | None) -> dict[str, Any]:
 
 def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
     """Formats differences for a terminal: one line each, or three for long values."""
-    return [line for each in fields for line in _lines_of(each["field"], each["old"], each["new"])]
+    return [
+        line
+        for each in fields
+        for line in _format_difference(each["field"], each["old"], each["new"])
+    ]
 
 
-def _lines_of(name: str, old: Any, new: Any) -> list[str]:
+def _format_difference(name: str, old: Any, new: Any) -> list[str]:
     if old is None or new is None:
         return [
             f"{name}: {_format_value(new)}"
@@ -156,7 +160,7 @@ def _lines_of(name: str, old: Any, new: Any) -> list[str]:
         if items:
             return [f"{name}: {', '.join(items)}"]
     line = f"{name}: {_format_value(old)} -> {_format_value(new)}"
-    if len(line) <= _WIDTH and "\n" not in line:
+    if len(line) <= _MAX_LINE_WIDTH and "\n" not in line:
         return [line]
     return [f"{name}:", f"  - {_format_value(old)}", f"  + {_format_value(new)}"]
 

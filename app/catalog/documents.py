@@ -34,20 +34,20 @@ def document_of(stored: StoredResource) -> ResourceDocument:
             "updatedAt": iso_time(stored.updated_at),
         },
         "spec": dict(resource.spec.get("definition") or resource.spec),
-        "status": _status(stored.status),
+        "status": _status_document(stored.status),
     }
 
 
-def _status(status: Status) -> ResourceStatus:
+def _status_document(status: Status) -> ResourceStatus:
     common_fields: ResourceStatus = {
         "observedGeneration": status.observed_generation,
         "phase": status.phase,
-        "conditions": [_condition(condition) for condition in status.conditions],
+        "conditions": [_condition_document(condition) for condition in status.conditions],
     }
     return cast(ResourceStatus, {**common_fields, **status.detail})  # each kind has its own details
 
 
-def _condition(condition: Condition) -> ResourceCondition:
+def _condition_document(condition: Condition) -> ResourceCondition:
     return {
         "type": condition.type,
         "status": condition.status,
@@ -61,7 +61,7 @@ def _condition(condition: Condition) -> ResourceCondition:
 
 def resource_data(resource: Resource) -> dict[str, Any]:
     """Serializes a resource to a dict that ``resource_from`` can read."""
-    return {name: getattr(resource, name) for name in _RESOURCE}
+    return {name: getattr(resource, name) for name in _RESOURCE_FIELDS}
 
 
 def resource_from(data: Mapping[str, Any]) -> Resource:
@@ -74,7 +74,7 @@ def status_data(status: Status) -> dict[str, Any]:
     return {
         "observed_generation": status.observed_generation,
         "phase": status.phase,
-        "conditions": [{n: getattr(c, n) for n in _CONDITION} for c in status.conditions],
+        "conditions": [{n: getattr(c, n) for n in _CONDITION_FIELDS} for c in status.conditions],
         "detail": dict(status.detail),
     }
 
@@ -85,5 +85,5 @@ def status_from(data: Mapping[str, Any]) -> Status:
     return Status(data["observed_generation"], data["phase"], conditions, data["detail"])
 
 
-_RESOURCE = tuple(Resource.__dataclass_fields__)
-_CONDITION = tuple(Condition.__dataclass_fields__)
+_RESOURCE_FIELDS = tuple(Resource.__dataclass_fields__)
+_CONDITION_FIELDS = tuple(Condition.__dataclass_fields__)

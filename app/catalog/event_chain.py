@@ -20,7 +20,7 @@ CONTENT = "content"
 """The event data key that holds the digest of the written resource."""
 SEAL = "seal"
 """The event action that marks the migration of a legacy audit log to the hash chain."""
-_ROWS = (
+_SELECT_EVENTS = (
     "SELECT position, at, kind, name, action, actor, generation, data, previous, hash FROM events"
 )
 
@@ -49,9 +49,9 @@ def append(
     data: Mapping[str, Any],
 ) -> None:
     """Appends an event and links it to the previous event's hash."""
-    row = db.execute(f"{_ROWS} ORDER BY position DESC LIMIT 1").fetchone()
+    row = db.execute(f"{_SELECT_EVENTS} ORDER BY position DESC LIMIT 1").fetchone()
     entry = next_entry(
-        _entry(row) if row else None,
+        _parse_entry(row) if row else None,
         at=at,
         actor=actor,
         action=action,
@@ -74,8 +74,8 @@ def upgrade(db: Connection, now: int) -> None:
         db.execute("ALTER TABLE events ADD COLUMN previous TEXT")
         db.execute("ALTER TABLE events ADD COLUMN hash TEXT")
         chained_entry = None
-        for row in db.execute(f"{_ROWS} ORDER BY position").fetchall():
-            entry = _entry(row)
+        for row in db.execute(f"{_SELECT_EVENTS} ORDER BY position").fetchall():
+            entry = _parse_entry(row)
             chained_entry = next_entry(
                 chained_entry,
                 at=entry.at,
@@ -98,7 +98,7 @@ def verify(db: Connection) -> ChainVerification:
     """
     if not _is_chained(db):
         return ChainVerification(db.execute("SELECT count(*) FROM events").fetchone()[0], None)
-    count = verify_chain(map(_entry, db.execute(f"{_ROWS} ORDER BY position")))
+    count = verify_chain(map(_parse_entry, db.execute(f"{_SELECT_EVENTS} ORDER BY position")))
     last = db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'events'").fetchone()
     if last is not None and last[0] != count:
         raise DamagedData(f"the audit log ends after entry {count} of {last[0]}", _RESTORE_HINT)
@@ -144,7 +144,7 @@ def _is_chained(db: Connection) -> bool:
     return "hash" in [column[0] for column in columns]
 
 
-def _entry(row: tuple[Any, ...]) -> AuditEntry:
+def _parse_entry(row: tuple[Any, ...]) -> AuditEntry:
     position, at, kind, name, action, actor, generation, data, previous, entry_hash = row
     try:
         content = orjson.loads(data)

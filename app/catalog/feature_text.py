@@ -19,17 +19,19 @@ from tondo.features.language.expressions import (
 def format_feature(feature: Aggregation | Expr) -> str:
     """Formats a feature definition as a single line."""
     if isinstance(feature, Expr):
-        return _expression(feature)
-    arguments = [] if feature.of is None else [_expression(feature.of)]
+        return _format_expression(feature)
+    arguments = [] if feature.of is None else [_format_expression(feature.of)]
     arguments += [] if feature.k is None else [f"k={feature.k}"]
     arguments += [str(list(feature.quantiles))] if feature.quantiles else []
     text = f"{feature.kind}({', '.join(arguments)})"
     text += f".over({duration(feature.window)})" if feature.window is not None else ""
-    text += f".where({_expression(feature.condition)})" if feature.condition is not None else ""
+    text += (
+        f".where({_format_expression(feature.condition)})" if feature.condition is not None else ""
+    )
     return text + (f".by({feature.group})" if feature.group is not None else "")
 
 
-def _expression(expr: Expr) -> str:
+def _format_expression(expr: Expr) -> str:
     if isinstance(expr, Col | Ref):
         return expr.name
     if isinstance(expr, QueryTime):
@@ -39,7 +41,7 @@ def _expression(expr: Expr) -> str:
     if isinstance(expr, Lit):
         return repr(expr.value)
     assert isinstance(expr, Call)
-    parts = [_expression(argument) for argument in expr.args]
+    parts = [_format_expression(argument) for argument in expr.args]
     if expr.op in SYMBOLS and len(parts) == 2:
         return f"({parts[0]} {SYMBOLS[expr.op]} {parts[1]})"
     return f"{expr.op}({', '.join([*parts, *(repr(p) for p in expr.params)])})"

@@ -16,7 +16,7 @@ from tondo.app.errors import NotFound
 from tondo.app.times import format_time
 
 CREATE, UPDATE, DELETE = "create", "update", "delete"
-CHANGES = (CREATE, UPDATE, DELETE)
+CHANGE_ACTIONS = (CREATE, UPDATE, DELETE)
 """Actions that change the desired state. All other events record what the platform did."""
 
 
@@ -39,7 +39,7 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
         )  # each action stores its own keys
         if event.action == UPDATE and event.was is not None and after is not None:
             data["fields"] = [each.data() for each in differences(event.was, after)]
-        if event.action in CHANGES:
+        if event.action in CHANGE_ACTIONS:
             after = event.was
         history.append(data)
     return history[::-1]

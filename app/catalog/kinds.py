@@ -24,7 +24,7 @@ KINDS = (
 )
 
 
-def kind_of(text: str) -> str:
+def parse_kind(text: str) -> str:
     """Returns the canonical kind name, ignoring case, plural endings and separators."""
     name = text.translate({ord(char): None for char in "-_ "}).lower()
     for kind in KINDS:

@@ -24,9 +24,9 @@ from tondo.app.catalog.namespaces import (
     full_name,
     kinds_of,
     names_of,
+    namespace_of,
     prefix_for,
     prefix_of,
-    space_of,
     without_prefix,
 )
 from tondo.app.catalog.resources import Resource
@@ -93,18 +93,18 @@ class Names:
 
     def own(self, project: str, space: str, name: str) -> str:
         """Returns the stored name for a project's ``name``, allocating it if it is new."""
-        stored = self.existing(project, space, name)
+        stored = self.find_stored_name(project, space, name)
         return stored or self._allocator.allocate(project, space, name)
 
     def chain_name(self, project: str, name: str) -> str:
         """Returns a chain's stored model name, which is also used for its prediction log."""
-        stored = self.existing(project, MODEL, name)
+        stored = self.find_stored_name(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
         if stored is not None and any((MODEL, stored) in names_of(each) for each in chains):
             return stored
         return self._allocator.allocate(project, MODEL, stored or name, "Chain")
 
-    def existing(self, project: str, space: str, name: str) -> str | None:
+    def find_stored_name(self, project: str, space: str, name: str) -> str | None:
         """Returns the stored name for a project's ``name``, or None if it does not exist."""
         return self._stored.get((space, name), {}).get(project)
 
@@ -272,11 +272,11 @@ class _ResourceRenamer:
         resource = self.resource
         if resource.kind in GLOBAL_KINDS:
             return resource
-        name = self._stored_name(space_of(resource.kind), resource.name)
+        name = self._stored_name(namespace_of(resource.kind), resource.name)
         definition = resource.definition
         if definition is None:
-            return replace(resource, name=name, spec=self._spec(name))
-        renamed = self._definition(definition)
+            return replace(resource, name=name, spec=self._rename_spec(name))
+        renamed = self._rename_nested(definition)
         spec = resource.spec if renamed == definition else {"definition": to_data(renamed)}
         return replace(resource, name=name, spec=spec)
 
@@ -285,7 +285,7 @@ class _ResourceRenamer:
 
     def _shared_name(self, space: str, name: str) -> str:
         """Resolves a table, stream or layer, which may be shared with any visible project."""
-        if stored := self.names.existing(self.project, space, name):
+        if stored := self.names.find_stored_name(self.project, space, name):
             return stored
         return name if self.names.is_visible(space, name) else self._stored_name(space, name)
 
@@ -304,15 +304,15 @@ class _ResourceRenamer:
             return stored
         if prefix_of(ref) == prefix_for(self.project):
             return self._stored_name(space, ref)
-        raise self._unknown(space, ref)
+        raise self._not_found_error(space, ref)
 
-    def _unknown(self, space: str, name: str) -> NotFound:
+    def _not_found_error(self, space: str, name: str) -> NotFound:
         return NotFound(
             f'{self.resource.address} refers to {space} "{name}", which was not found',
             "Check the name and your access to its project, or apply both together.",
         )
 
-    def _spec(self, stored_name: str) -> Mapping[str, Any]:
+    def _rename_spec(self, stored_name: str) -> Mapping[str, Any]:
         resource, spec = self.resource, dict(self.resource.spec)
         for field, space in _REFERENCES.get(resource.kind, {}).items():
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
@@ -329,7 +329,7 @@ class _ResourceRenamer:
             if fallback := spec["fallback"]["model"]:
                 spec["fallback"] = {**spec["fallback"], "model": self._resolve(MODEL, fallback)}
         if resource.kind == "Experiment":
-            spec |= self._experiment(spec, stored_name)
+            spec |= self._rename_experiment(spec, stored_name)
         if spec.get("upstream"):
             references = map(_split_version, spec["upstream"])
             spec["upstream"] = [self._resolve("ModelFamily", f) + rest for f, rest in references]
@@ -340,32 +340,32 @@ class _ResourceRenamer:
         stored = self._stored_name(MODEL, model or family)
         return stored if model or stored != family else ""
 
-    def _experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
+    def _rename_experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
         """Returns an experiment's ``layer`` and ``metrics`` fields with names resolved."""
         fields: dict[str, Any] = {}
         layer = spec.get("layer") or stored_name
         if (stored := self._shared_name(LAYER, layer)) != layer:
             fields["layer"] = stored
         if "metrics" in spec:
-            fields["metrics"] = [self._metric(metric) for metric in spec["metrics"]]
+            fields["metrics"] = [self._rename_metric(metric) for metric in spec["metrics"]]
         return fields
 
-    def _metric(self, metric: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _rename_metric(self, metric: Mapping[str, Any]) -> Mapping[str, Any]:
         table = metric.get("table", "")
         stored = self.tables.get((self.project, table))
-        stored = stored or self.names.existing(self.project, TABLE, table)
+        stored = stored or self.names.find_stored_name(self.project, TABLE, table)
         return {**metric, "table": stored} if stored else metric
 
-    def _definition(self, definition: Any) -> Any:
+    def _rename_nested(self, definition: Any) -> Any:
         """Returns a definition with stored names, including in nested definitions."""
         if isinstance(definition, Entity):
             return replace(definition, name=self._definition_name("Entity", definition.name))
         if isinstance(definition, Source):
-            return self._source(definition)
+            return self._rename_source(definition)
         if isinstance(definition, FeatureView):
             entity, source = (
-                self._definition(definition.entity),
-                self._definition(definition.source),
+                self._rename_nested(definition.entity),
+                self._rename_nested(definition.source),
             )
             return replace(
                 definition,
@@ -374,10 +374,10 @@ class _ResourceRenamer:
                 source=source,
             )
         if isinstance(definition, ViewRole):
-            return replace(definition, view=self._definition(definition.view))
+            return replace(definition, view=self._rename_nested(definition.view))
         if isinstance(definition, RequestView):
             reads = (read for expr in definition.features.values() for read in read_features(expr))
-            names = {read: self._feature(read) for read in reads if ":" in read}
+            names = {read: self._resolve_feature(read) for read in reads if ":" in read}
             features = {
                 name: rename_refs(expr, names) for name, expr in definition.features.items()
             }
@@ -385,23 +385,23 @@ class _ResourceRenamer:
                 definition, name=self._definition_name(VIEW, definition.name), features=features
             )
         if isinstance(definition, FeatureService):
-            views = [self._definition(member) for member in definition.views]
+            views = [self._rename_nested(member) for member in definition.views]
             return replace(
                 definition,
                 name=self._definition_name("FeatureService", definition.name),
                 views=views,
             )
-        return self._feature(definition)
+        return self._resolve_feature(definition)
 
     def _definition_name(self, space: str, name: str) -> str:
         """Returns the stored name of a top-level or nested definition."""
         stored = self._stored_name(space, name)
-        if self.names.existing(self.project, space, name):
+        if self.names.find_stored_name(self.project, space, name):
             return stored
         is_limited = not self.names.visibility.is_complete
         if is_limited and (self.project, space, name) not in self.together:
             # A nested definition with no resource could collide with names applied later.
-            raise self._unknown(space, name)
+            raise self._not_found_error(space, name)
         if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
             raise DefinitionError(
                 f'the name "{name}" is not available in project {self.project}',
@@ -409,10 +409,10 @@ class _ResourceRenamer:
             )
         return stored
 
-    def _source(self, source: Source) -> Source:
+    def _rename_source(self, source: Source) -> Source:
         """Renames a source. On a name collision, also allocates a separate table and stream."""
         if source.joins:
-            source = replace(source, joins=[self._definition(join) for join in source.joins])
+            source = replace(source, joins=[self._rename_nested(join) for join in source.joins])
         name = self._definition_name("Source", source.name)
         rename = self._shared_name if name == source.name else self._stored_name
         stream = source.stream and rename(STREAM, source.stream)
@@ -421,7 +421,7 @@ class _ResourceRenamer:
             return source
         return replace(source, name=name, table=table, stream=stream)
 
-    def _feature(self, ref: str) -> str:
+    def _resolve_feature(self, ref: str) -> str:
         """Resolves the view in ``view:feature`` or ``view@fingerprint:feature``."""
         view, colon, feature = ref.partition(":")
         name, at, fingerprint = view.partition("@")

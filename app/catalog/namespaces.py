@@ -17,9 +17,9 @@ LAYER, MODEL, STREAM, TABLE, VIEW = "layer", "model", "stream", "table", "view"
 GLOBAL_KINDS = ("Project", "Quota", "Run")
 """Resource kinds whose names are global rather than project-scoped."""
 _PREDICTION_LOG = "prediction log"
-_VIEWS = ("FeatureView", "RequestView")
-_KINDS = {
-    VIEW: _VIEWS,
+_VIEW_KINDS = ("FeatureView", "RequestView")
+_KINDS_BY_NAMESPACE = {
+    VIEW: _VIEW_KINDS,
     MODEL: ("Chain", "Deployment"),
     TABLE: ("Source",),
     STREAM: ("Source",),
@@ -31,19 +31,19 @@ _Claim = tuple[str, str]
 
 def kinds_of(namespace: str) -> Sequence[str]:
     """Returns the resource kinds that define names in a namespace."""
-    return _KINDS.get(namespace, (namespace,))
+    return _KINDS_BY_NAMESPACE.get(namespace, (namespace,))
 
 
-def space_of(kind: str) -> str:
+def namespace_of(kind: str) -> str:
     """Returns a resource kind's namespace. FeatureView and RequestView share a namespace."""
-    return VIEW if kind in _VIEWS else kind
+    return VIEW if kind in _VIEW_KINDS else kind
 
 
 def names_of(resource: Resource) -> Iterator[_Claim]:
     """Yields a (namespace, name) pair for each name that a resource defines."""
     if resource.kind in GLOBAL_KINDS:
         return
-    yield space_of(resource.kind), resource.name
+    yield namespace_of(resource.kind), resource.name
     if resource.kind == "Deployment":
         yield MODEL, resource.spec.get("model") or resource.spec["family"]
     if resource.kind == "Chain":
@@ -81,7 +81,7 @@ def without_prefix(project: str, name: str) -> str:
     return re.sub(rf"(^|\.){prefix_for(project)}(__\d+)?\.", r"\1", name, count=1)
 
 
-def candidates(project: str, name: str) -> Iterator[str]:
+def candidate_names(project: str, name: str) -> Iterator[str]:
     """Yields candidate stored names for ``name`` indefinitely, in order of preference."""
     yield from (name, full_name(project, name))
     # Another project took the prefixed name before this one existed, or has the same prefix.
@@ -118,7 +118,7 @@ class NameAllocator:
         """Returns ``name`` if it is available, otherwise a project-prefixed variant."""
         if not project:
             return name
-        names = candidates(project, name)
+        names = candidate_names(project, name)
         return next(each for each in names if self._is_free(project, space, each, kind))
 
     def _is_free(self, project: str, space: str, name: str, kind: str) -> bool:

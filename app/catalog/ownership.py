@@ -16,7 +16,7 @@ from tondo.app.catalog.store import Catalog, Event
 
 SERVED_KINDS = ("Chain", "Deployment", "FeatureService", "Source")
 """Resource kinds that clients address by name in API requests."""
-_CHANGES = ("create", "update", "delete")
+_CHANGE_ACTIONS = ("create", "update", "delete")
 
 
 def served_subjects(resource: Resource) -> Iterator[str]:
@@ -64,7 +64,7 @@ class OwnershipHistory:
         current = {stored.resource.address: stored.resource for stored in catalog.list()}
         changes = defaultdict[str, list[Event]](list)
         for event in catalog.events(since=since):
-            if event.action in _CHANGES:
+            if event.action in _CHANGE_ACTIONS:
                 changes[f"{event.kind}/{event.name}"].append(event)
         self._periods = defaultdict[str, list[_Period]](list)
         for address in current.keys() | changes.keys():
@@ -86,13 +86,13 @@ def _periods(
     end = inf
     for event in reversed(changes):
         if resource is not None and event.action != "delete":
-            project = _project(resource, event.data.get("project", resource.project))
+            project = _owning_project(resource, event.data.get("project", resource.project))
             yield resource, _Period(event.at, end, project)
         end = event.at
         resource = None if event.action == "create" else event.was or resource
     if resource is not None:
-        yield resource, _Period(0, end, _project(resource, resource.project))
+        yield resource, _Period(0, end, _owning_project(resource, resource.project))
 
 
-def _project(resource: Resource, recorded_project: str) -> str:
+def _owning_project(resource: Resource, recorded_project: str) -> str:
     return resource.name if resource.kind == "Project" else recorded_project

@@ -9,12 +9,12 @@ from typing import Any
 from tondo.app.catalog.resources import Resource
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole
-from tondo.features.stream.topics.place import addresses
+from tondo.features.stream.topics.place import broker_urls
 
 
 def sources_in(resource: Resource) -> list[Source]:
     """Returns all sources in a resource's definition, including nested sources."""
-    return list(_sources(resource.definition))
+    return list(_walk_sources(resource.definition))
 
 
 def tables_read(resource: Resource) -> set[str]:
@@ -28,7 +28,7 @@ def addresses_read(resource: Resource) -> set[str]:
     """Returns the external files, object stores, databases and topics that a resource reads."""
     sources = list(sources_in(resource))
     tables = {source.table for source in sources if source.at is not None}
-    return tables.union(*(addresses(source.topic) for source in sources if source.topic))
+    return tables.union(*(broker_urls(source.topic) for source in sources if source.topic))
 
 
 def is_within(address: str, roots: Collection[str]) -> bool:
@@ -41,15 +41,15 @@ def is_within(address: str, roots: Collection[str]) -> bool:
     )
 
 
-def _sources(definition: Any) -> Iterator[Source]:
+def _walk_sources(definition: Any) -> Iterator[Source]:
     if isinstance(definition, Source):
         yield definition
         for join in definition.joined_views:
-            yield from _sources(join)
+            yield from _walk_sources(join)
     elif isinstance(definition, ViewRole):
-        yield from _sources(definition.view)
+        yield from _walk_sources(definition.view)
     elif isinstance(definition, FeatureView):
-        yield from _sources(definition.source)
+        yield from _walk_sources(definition.source)
     elif isinstance(definition, FeatureService):
         for member in definition.views:
-            yield from _sources(member)
+            yield from _walk_sources(member)

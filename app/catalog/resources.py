@@ -37,7 +37,7 @@ YAML_KINDS = (
 _YAML_KINDS_HINT = f"Use one of these kinds: {', '.join(YAML_KINDS)}."
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec"})
-_METADATA = frozenset({"name", "owner", "description", "labels", "project"})
+_METADATA_FIELDS = frozenset({"name", "owner", "description", "labels", "project"})
 _PLATFORM_METADATA = frozenset(
     {"createdAt", "fingerprint", "generation", "origin", "resourceVersion", "updatedAt"}
 )
@@ -77,18 +77,18 @@ class Resource:
         """A 12-digit hex hash of the resource's spec, ignoring metadata."""
         return fingerprint_of(self.definition or dict(self.spec))
 
-    def same_meaning(self, other: Resource) -> bool:
+    def is_equivalent_to(self, other: Resource) -> bool:
         """Whether the two resources are equivalent, ignoring metadata."""
-        return self._meaning() == other._meaning()
+        return self._semantic_key() == other._semantic_key()
 
-    def same_text(self, other: Resource) -> bool:
+    def is_identical_to(self, other: Resource) -> bool:
         """Whether the two resources are identical, including metadata."""
-        return self._text() == other._text()
+        return self._full_key() == other._full_key()
 
-    def _meaning(self) -> bytes:
+    def _semantic_key(self) -> bytes:
         return canonical(fingerprint_data(self.definition or self._spec_with_defaults()))
 
-    def _text(self) -> bytes:
+    def _full_key(self) -> bytes:
         metadata = [self.owner, self.description, dict(self.labels), self.project, self.origin]
         return canonical([self._spec_with_defaults(), *metadata])
 
@@ -102,7 +102,7 @@ class Resource:
 
 def is_same_except_origin(resource: Resource, other: Resource) -> bool:
     """Whether two resources are identical apart from their file path."""
-    return replace(resource, origin=other.origin).same_text(other)
+    return replace(resource, origin=other.origin).is_identical_to(other)
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,8 +226,8 @@ def read_document(data: Any, location: str) -> Resource:
     kind = str(data.get("kind"))
     if kind not in DEFINITIONS:
         return _parse_resource(kind, document, (*YAML_KINDS, "ModelFamily"))
-    metadata = _metadata(kind, document)
-    definition = _definition_from(data.get("spec"))
+    metadata = _parse_metadata(kind, document)
+    definition = _try_parse_definition(data.get("spec"))
     if type(definition).__name__ != kind or definition.name != metadata["name"]:
         message = f"{location}: the spec does not define {kind}/{metadata['name']}"
         raise BadInput(message, "Use the format that tondo get -o json prints.")
@@ -244,7 +244,7 @@ def _strip_platform_fields(data: Any) -> Any:
     return {**{name: data[name] for name in data if name != "status"}, "metadata": metadata}
 
 
-def _definition_from(data: Any) -> Any:
+def _try_parse_definition(data: Any) -> Any:
     """Parses untrusted data as a definition; None if malformed. Raises DefinitionError."""
     try:
         return from_data(data)
@@ -271,7 +271,7 @@ def _check_top_level(document: YamlDocument) -> None:
         )
 
 
-def _metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
+def _parse_metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
     """Validates and returns a document's metadata. Values must be strings or empty."""
     metadata = as_written(document.data.get("metadata") or {})
     if not isinstance(metadata, Mapping) or not isinstance(metadata.get("name"), str):
@@ -279,8 +279,8 @@ def _metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
         raise BadInput(f"{location}: {kind} has no metadata.name", "Add metadata.name.")
     for key, value in metadata.items():
         location = document.place("metadata", key)
-        if key not in _METADATA:
-            hint = did_you_mean(str(key), _METADATA, "fields")
+        if key not in _METADATA_FIELDS:
+            hint = did_you_mean(str(key), _METADATA_FIELDS, "fields")
             raise BadInput(f"{location}: unknown field metadata.{key}", hint)
         if key == "labels" and value is not None:
             _check_labels(value, document)
@@ -298,7 +298,7 @@ def _parse_resource(
     spec = {} if spec is None else spec
     if kind not in kinds:
         raise _unsupported_kind_error(kind, document.place("kind"))
-    metadata = _metadata(kind, document)
+    metadata = _parse_metadata(kind, document)
     if not isinstance(spec, Mapping) or not all(isinstance(key, str) for key in spec):
         location = document.place("spec")
         raise BadInput(f"{location}: {kind} spec must be a mapping with string keys", _EXAMPLE)

@@ -14,15 +14,15 @@ from tondo.training.gallery import ModelVersion
 
 PENDING, RUNNING, SUCCEEDED = "Pending", "Running", "Succeeded"
 UNCHANGED, FAILED, CANCELLED = "Unchanged", "Failed", "Cancelled"
-OPEN = (PENDING, RUNNING)
+ACTIVE_PHASES = (PENDING, RUNNING)
 """The phases of an unfinished run."""
-LOST = "its process ended without a result: it was killed, or the platform went down"
+LOST_RUN_MESSAGE = "its process ended without a result: it was killed, or the platform went down"
 
 
 def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:
     """Builds the status of a run that enters ``phase`` at ``now`` (UTC µs)."""
     is_success = phase in (SUCCEEDED, UNCHANGED)
-    done_condition = Condition("Done", phase not in OPEN, phase, message, at=now)
+    done_condition = Condition("Done", phase not in ACTIVE_PHASES, phase, message, at=now)
     success_condition = Condition("Succeeded", is_success, phase, message, at=now)
     return Status(1, phase, (done_condition, success_condition), {**detail, "at": now})
 
@@ -40,16 +40,16 @@ def save_run(
     resource = make("Run", name, spec, project=project)
     actor = str(status.detail.get("by") or "run")
     catalog.write([Put(resource, existing.version if existing else 0)], actor)
-    return catalog.set_status("Run", name, _with_log(status, resource))
+    return catalog.set_status("Run", name, _with_log_hint(status, resource))
 
 
 def final_status(run: StoredResource, phase: str, message: str, now: int, **detail: Any) -> Status:
     """Builds the final status for a run that could not record its own result."""
     status = run_status(phase, message, now, {**run.status.detail, **detail})
-    return _with_log(status, run.resource)
+    return _with_log_hint(status, run.resource)
 
 
-def _with_log(status: Status, run: Resource) -> Status:
+def _with_log_hint(status: Status, run: Resource) -> Status:
     """Sets a run's operator message to the ``ray job logs`` command for its job."""
     log_hint = f"its log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
     conditions = status.conditions
@@ -60,16 +60,16 @@ def _with_log(status: Status, run: Resource) -> Status:
     return replace(status, conditions=tuple(updated_conditions))
 
 
-def message_of(run: StoredResource) -> str:
+def run_message(run: StoredResource) -> str:
     """Returns a run's latest status message."""
     condition = run.status.condition("Done")
     return condition.message if condition else ""
 
 
-def is_open(catalog: Catalog, version: ModelVersion) -> bool:
+def has_active_run(catalog: Catalog, version: ModelVersion) -> bool:
     """Returns whether a version's training run is still active, meaning its gates are pending."""
     run = catalog.find("Run", version.lineage.run_id)
-    return run is not None and run.status.phase in OPEN
+    return run is not None and run.status.phase in ACTIVE_PHASES
 
 
 def gate_failure(catalog: Catalog, version: ModelVersion) -> str:

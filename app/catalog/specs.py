@@ -98,7 +98,7 @@ def _string_validator(check: Callable[[str], object]) -> AfterValidator:
     return AfterValidator(validate)
 
 
-def _at_least_a_day(length: int) -> int:
+def _require_at_least_one_day(length: int) -> int:
     if length < DAY:
         raise Refused(f"{duration(length)} is less than a day", "Specify days, such as 365d.")
     return length
@@ -113,9 +113,9 @@ Zone = Annotated[str, _string_validator(check_zone)]
 Duration = Annotated[
     int, BeforeValidator(read_duration), Field(ge=0), _readable_serializer(duration)
 ]
-Moment = Annotated[int, BeforeValidator(read_time), _readable_serializer(format_time)]
+SpecTimestamp = Annotated[int, BeforeValidator(read_time), _readable_serializer(format_time)]
 Name = Annotated[str, Field(min_length=1, max_length=200)]
-Share = Annotated[float, Field(ge=0, le=1)]
+Proportion = Annotated[float, Field(ge=0, le=1)]
 
 
 class Spec(BaseModel):
@@ -125,7 +125,7 @@ class Spec(BaseModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _without_empty(cls, spec: Any) -> Any:
+    def _drop_null_fields(cls, spec: Any) -> Any:
         if not isinstance(spec, Mapping):
             return spec
         empty = {name for name in cls.model_fields if spec.get(name, "") is None}
@@ -162,13 +162,13 @@ class ProjectSpec(Spec):
     tier: Annotated[int, Field(ge=1, le=4)] = 3
     slo: Slo = Field(default=Slo(), validate_default=True)
     retention: Duration = days(365)
-    keep_predictions: Annotated[Duration, AfterValidator(_at_least_a_day)] | None = None
+    keep_predictions: Annotated[Duration, AfterValidator(_require_at_least_one_day)] | None = None
     members: Mapping[Member, Literal["viewer", "developer", "owner"]] = Field(default_factory=dict)
     shared: tuple[Name, ...] = ()
 
     @field_validator("slo")
     @classmethod
-    def _with_default_of_tier(cls, slo: Slo, info: ValidationInfo) -> Slo:
+    def _apply_tier_default(cls, slo: Slo, info: ValidationInfo) -> Slo:
         if info.data.get("tier") != 1 or "availability" in slo.model_fields_set:
             return slo
         return slo.model_copy(update={"availability": _TIER_1_AVAILABILITY})
@@ -197,7 +197,7 @@ class QuotaSpec(Spec):
     gpu_hours: Annotated[float, Field(ge=0)] | None = None
 
     @model_validator(mode="after")
-    def _limits_something(self) -> QuotaSpec:
+    def _require_a_limit(self) -> QuotaSpec:
         if not self.model_dump(exclude={"given"}, exclude_none=True):
             raise ValueError("the quota has no limits: add a limit, e.g. deployments or cpu_hours")
         return self
@@ -232,14 +232,14 @@ class AbortSpec(Spec):
     relative increase in mean squared error, checked once outcomes arrive.
     """
 
-    errors: Share = 0.01
-    degraded: Share = 0.01
-    late: Share = 0.05
+    errors: Proportion = 0.01
+    degraded: Proportion = 0.01
+    late: Proportion = 0.05
     scores: Annotated[float, Field(gt=0)] = 1.0
     outcomes: Annotated[float, Field(ge=0)] = 0.05
 
     @model_serializer(mode="wrap")
-    def _as_before(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omits ``outcomes`` at its default, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
         return {n: v for n, v in data.items() if (n, v) != ("outcomes", 0.05)}
@@ -263,7 +263,7 @@ class RolloutSpec(Spec):
 
     @field_validator("steps")
     @classmethod
-    def _grow(cls, steps: tuple[float, ...]) -> tuple[float, ...]:
+    def _validate_steps(cls, steps: tuple[float, ...]) -> tuple[float, ...]:
         if list(steps) != sorted(set(steps)):
             raise ValueError("each step must be larger than the previous step")
         return steps
@@ -298,7 +298,7 @@ class DeploymentSpec(Spec):
 
     @field_validator("replicas")
     @classmethod
-    def _can_be_apart(cls, replicas: str, info: ValidationInfo) -> str:
+    def _validate_replicas(cls, replicas: str, info: ValidationInfo) -> str:
         model = info.data.get("model") or info.data.get("family", "")
         if replicas != "shared" and not supports_dedicated_replicas(model):
             raise ValueError(
@@ -309,13 +309,13 @@ class DeploymentSpec(Spec):
 
     @field_validator("gpus")
     @classmethod
-    def _are_whole_or_shared(cls, gpus: float) -> float:
+    def _validate_gpus(cls, gpus: float) -> float:
         if gpus > 1 and gpus != int(gpus):
             raise ValueError("gpus must be a fraction of one GPU or a whole number")
         return gpus
 
     @model_validator(mode="after")
-    def _needs_its_own(self) -> DeploymentSpec:
+    def _validate_hardware(self) -> DeploymentSpec:
         if self.gpu_type and not self.gpus:
             raise ValueError("gpu_type is set but gpus is 0: add gpus: 1")
         if self.replicas == "shared" and (self.gpus or self.memory_gb):
@@ -323,14 +323,14 @@ class DeploymentSpec(Spec):
         return self
 
     @model_serializer(mode="wrap")
-    def _as_before(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omits unset hardware fields, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
         return {n: v for n, v in data.items() if v or n not in ("gpus", "gpu_type", "memory_gb")}
 
     @field_validator("part")
     @classmethod
-    def _has_no_fallback(cls, part: str, info: ValidationInfo) -> str:
+    def _validate_part(cls, part: str, info: ValidationInfo) -> str:
         if part and info.data.get("fallback", FallbackSpec()) != FallbackSpec():
             raise ValueError("part cannot have a fallback: embeddings differ between models")
         return part
@@ -405,7 +405,7 @@ class RuleSpec(Spec):
 
     @model_validator(mode="before")
     @classmethod
-    def _has_limits(cls, spec: Any) -> Any:
+    def _apply_default_limits(cls, spec: Any) -> Any:
         """Applies default limits. Only retraining and drift rules have a cool-down by default."""
         if not isinstance(spec, Mapping):
             return spec
@@ -415,7 +415,7 @@ class RuleSpec(Spec):
 
     @field_validator("only_if")
     @classmethod
-    def _can_hold(cls, condition: str, info: ValidationInfo) -> str:
+    def _validate_condition(cls, condition: str, info: ValidationInfo) -> str:
         """Rejects conditions on values that are never available for the rule's trigger."""
         names, when = names_in(condition) if condition else (), info.data.get("when")
         if when != ALERT and "alert" in names:
@@ -425,7 +425,7 @@ class RuleSpec(Spec):
         return condition
 
     @model_validator(mode="after")
-    def _is_consistent(self) -> RuleSpec:
+    def _check_consistency(self) -> RuleSpec:
         if (self.when == SCHEDULE) != bool(self.cron):
             raise Refused("when: schedule and cron must be used together", "Set both or neither.")
         if self.when != DRIFT and self.min_share:
@@ -458,7 +458,7 @@ class ScheduleSpec(Spec):
     settings: Annotated[Mapping[str, Any], BeforeValidator(as_json)] = Field(default_factory=dict)
 
     @model_validator(mode="after")
-    def _has_a_reason(self) -> ScheduleSpec:
+    def _validate_trigger(self) -> ScheduleSpec:
         if bool(self.family) == bool(self.view):
             raise ValueError("set either family (to train) or view (to materialize)")
         if self.view and (self.new_data or self.upstream or self.promote or self.settings):
@@ -509,7 +509,7 @@ class MetricSpec(Spec):
     better: Literal["higher", "lower"] = "higher"
 
     @model_validator(mode="after")
-    def _is_complete(self) -> MetricSpec:
+    def _check_required_fields(self) -> MetricSpec:
         if self.table and self.per_unit != "any" and not self.column:
             raise ValueError(f"{self.name}: column is required for table {self.table}")
         if not self.table and (self.column or self.time):
@@ -546,15 +546,15 @@ class ExperimentSpec(Spec):
     by: tuple[Name, ...] = ()
     layer: str = ""
     shadow: bool = False
-    start: Moment | None = None
-    stop: Moment | None = None
+    start: SpecTimestamp | None = None
+    stop: SpecTimestamp | None = None
     adapt: Annotated[Duration, Field(gt=0)] | None = None
     abort_if: AbortSpec = AbortSpec()
     alpha: Annotated[float, Field(gt=0, lt=1)] = 0.05
     units: Annotated[int, Field(ge=1)] = 10_000
 
     @model_validator(mode="after")
-    def _is_consistent(self) -> ExperimentSpec:
+    def _check_consistency(self) -> ExperimentSpec:
         for noun, parts in (("arm", self.arms), ("metric", self.metrics)):
             names = [part.name for part in parts]
             if len(set(names)) < len(names):
@@ -574,7 +574,7 @@ class ExperimentSpec(Spec):
         return self
 
 
-def _read_allowed(values: Any) -> Any:
+def _parse_allowed_values(values: Any) -> Any:
     """Converts unquoted ``0.40`` or ``1e3`` to numbers, leaving ``NO`` and ``010`` as strings."""
     if not isinstance(values, list):
         return values
@@ -586,7 +586,9 @@ def _is_number(value: Unquoted) -> bool:
     return type(value.meaning) in (int, float) and not is_zero_padded
 
 
-Allowed = Annotated[tuple[str | float, ...], BeforeValidator(_read_allowed), Field(min_length=1)]
+AllowedValues = Annotated[
+    tuple[str | float, ...], BeforeValidator(_parse_allowed_values), Field(min_length=1)
+]
 
 
 class PartSpec(Spec):
@@ -600,8 +602,8 @@ class PartSpec(Spec):
     name: Name
     model: Name
     reads: Mapping[str, Name] = Field(default_factory=dict)
-    when: Mapping[str, Allowed] = Field(default_factory=dict)
-    unless: Mapping[str, Allowed] = Field(default_factory=dict)
+    when: Mapping[str, AllowedValues] = Field(default_factory=dict)
+    unless: Mapping[str, AllowedValues] = Field(default_factory=dict)
 
 
 class ChainSpec(Spec):
@@ -615,7 +617,7 @@ class ChainSpec(Spec):
     weights: Mapping[str, Annotated[float, Field(gt=0)]] = Field(default_factory=dict)
 
     @model_validator(mode="after")
-    def _is_in_order(self) -> ChainSpec:
+    def _validate_parts(self) -> ChainSpec:
         earlier_parts = list[str]()
         for part in self.parts:
             if part.name in earlier_parts:
@@ -666,7 +668,9 @@ def validate_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, An
         problem = _primary_error(error)
         path = ".".join(["spec", *(str(part) for part in problem["loc"])])
         message = _MESSAGES.get(problem["type"], problem["msg"].removeprefix("Value error, "))
-        raise BadInput(f"{kind}/{name}: {path}: {message}", _hint(kind, problem)) from error
+        raise BadInput(
+            f"{kind}/{name}: {path}: {message}", _validation_hint(kind, problem)
+        ) from error
     data = model.model_dump(mode="json")
     is_tier_1 = isinstance(model, ProjectSpec) and model.tier == 1
     if is_tier_1 and (spec.get("slo") or {}).get("availability") is None:
@@ -693,7 +697,7 @@ def readable_spec(kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:
 _MESSAGES = {"extra_forbidden": "unknown field", "missing": "required field is missing"}
 
 
-def _hint(kind: str, error: Mapping[str, Any]) -> str:
+def _validation_hint(kind: str, error: Mapping[str, Any]) -> str:
     cause = error.get("ctx", {}).get("error")
     if isinstance(cause, Refused):
         return cause.hint

@@ -41,7 +41,7 @@ PHASE = "phase"
 _LIKE_ESCAPES = str.maketrans({char: f"!{char}" for char in "!%_"})
 """Escapes wildcard characters in a LIKE pattern."""
 _COLUMNS = "kind, name, generation, version, created, updated, resource, status"
-_PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
+_UPSERT_SQL = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
     ON CONFLICT (kind, name) DO UPDATE SET generation = excluded.generation,
     version = excluded.version, created = excluded.created, updated = excluded.updated,
     resource = excluded.resource, status = excluded.status"""
@@ -84,8 +84,8 @@ class Catalog:
     ) -> None:
         self._clock = clock
         self._mutex = threading.RLock()
-        self._known: dict[tuple[str, str], tuple[Any, StoredResource]] = {}
-        self._specs: dict[tuple[str, ...], tuple[str, tuple[Resource, ...]]] = {}
+        self._row_cache: dict[tuple[str, str], tuple[Any, StoredResource]] = {}
+        self._resource_cache: dict[tuple[str, ...], tuple[str, tuple[Resource, ...]]] = {}
         database = database_at(path)
         try:
             if read_only:
@@ -149,10 +149,10 @@ class Catalog:
         """Returns resources of the given kinds without statuses, cached until the next change."""
         with self._lock():
             revision = self.revision()
-            cached = self._specs.get(kinds)
+            cached = self._resource_cache.get(kinds)
             if cached is None or cached[0] != revision:
                 resources = tuple(stored.resource for stored in self.list(*kinds))
-                cached = self._specs[kinds] = revision, resources
+                cached = self._resource_cache[kinds] = revision, resources
             return cached[1]
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
@@ -236,7 +236,7 @@ class Catalog:
                 transition = {"from": stored.status.phase, "to": status.phase}
                 if target := status.detail.get("target"):
                     transition["version"] = target["version"]
-                self._record(kind, name, stored.generation, PHASE, "control", transition)
+                self._record_event(kind, name, stored.generation, PHASE, "control", transition)
             return replace(stored, status=status)
 
     def order(
@@ -254,7 +254,7 @@ class Catalog:
         with self.together():
             stored = self.get(kind, name)
             status = update_status(stored.status, self._clock.now())
-            self._record(kind, name, stored.generation, "order", actor, data)
+            self._record_event(kind, name, stored.generation, "order", actor, data)
             return self.set_status(kind, name, status)
 
     def note(self, kind: str, name: str, action: str, actor: str, data: Mapping[str, Any]) -> None:
@@ -263,7 +263,7 @@ class Catalog:
         ``action`` must not be create, update or delete, which ``verify`` checks against resources.
         """
         with self.together():
-            self._record(kind, name, 0, action, actor, data)
+            self._record_event(kind, name, 0, action, actor, data)
 
     def position(self) -> int:
         """Returns the position of the latest event, or 0 if the audit log is empty."""
@@ -296,7 +296,7 @@ class Catalog:
         )
         with self._lock():
             rows = self._db.execute(query, params.values).fetchall()
-        return tuple(_event(row) for row in rows)
+        return tuple(_decode_event(row) for row in rows)
 
     def verify(self) -> ChainVerification:
         """Raises DamagedData if the audit log was altered or a resource does not match it."""
@@ -313,35 +313,37 @@ class Catalog:
     def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> StoredResource:
         resource, now = put.resource, self._clock.now()
         before = self.find(resource.kind, resource.name)
-        self._check(resource.kind, resource.name, before, put.expect)
+        self._check_version(resource.kind, resource.name, before, put.expect)
         stored = _next_version(before, resource, now)
         values = (resource.kind, resource.name, stored.generation, stored.version)
         times = (stored.created_at, stored.updated_at)
         blobs = (orjson.dumps(resource_data(resource)), orjson.dumps(status_data(stored.status)))
-        self._db.execute(_PUT, (*values, *times, *blobs))
+        self._db.execute(_UPSERT_SQL, (*values, *times, *blobs))
         data: dict[str, Any] = {**_summary(resource), CONTENT: digest(blobs[0]), **audit_data}
         if before is not None and before.generation != stored.generation:
             data[_PREVIOUS_KEY] = resource_data(before.resource)
         elif before is not None and not is_same_except_origin(before.resource, resource):
             data[_PREVIOUS_METADATA_KEY] = resource_data(before.resource)
         action = "create" if before is None else "update"
-        self._record(resource.kind, resource.name, stored.generation, action, actor, data)
+        self._record_event(resource.kind, resource.name, stored.generation, action, actor, data)
         return stored
 
     def _delete(self, delete: Delete, actor: str, audit_data: dict[str, str]) -> None:
         stored = self.get(delete.kind, delete.name)
-        self._check(delete.kind, delete.name, stored, delete.expect)
+        self._check_version(delete.kind, delete.name, stored, delete.expect)
         query = "DELETE FROM resources WHERE kind = $1 AND name = $2"
         self._db.execute(query, (delete.kind, delete.name))
-        self._known.pop((delete.kind, delete.name), None)
+        self._row_cache.pop((delete.kind, delete.name), None)
         data = {
             **_summary(stored.resource),
             **audit_data,
             _PREVIOUS_KEY: resource_data(stored.resource),
         }
-        self._record(delete.kind, delete.name, stored.generation, "delete", actor, data)
+        self._record_event(delete.kind, delete.name, stored.generation, "delete", actor, data)
 
-    def _check(self, kind: str, name: str, stored: StoredResource | None, expect: int) -> None:
+    def _check_version(
+        self, kind: str, name: str, stored: StoredResource | None, expect: int
+    ) -> None:
         version = stored.version if stored else 0
         if version != expect:
             raise Conflict(
@@ -349,7 +351,7 @@ class Catalog:
                 "Run the command again and review the changes.",
             )
 
-    def _record(
+    def _record_event(
         self,
         kind: str,
         name: str,
@@ -381,9 +383,9 @@ class Catalog:
         The control loop reads thousands of rows every few seconds, and few of them change.
         """
         address = row[0], row[1]
-        cached = self._known.get(address)
+        cached = self._row_cache.get(address)
         if cached is None or cached[0] != row:
-            cached = self._known[address] = row, _decode_row(row)
+            cached = self._row_cache[address] = row, _decode_row(row)
         return cached[1]
 
     @contextmanager
@@ -413,7 +415,7 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
 def _next_version(previous: StoredResource | None, resource: Resource, now: int) -> StoredResource:
     if previous is None:
         return StoredResource(resource, generation=1, version=1, created_at=now, updated_at=now)
-    is_equivalent = previous.resource.same_meaning(resource)
+    is_equivalent = previous.resource.is_equivalent_to(resource)
     return replace(
         previous,
         resource=resource,
@@ -436,7 +438,7 @@ def _decode_row(row: Any) -> StoredResource:
     return StoredResource(resource, row[2], row[3], row[4], row[5], status)
 
 
-def _event(row: Any) -> Event:
+def _decode_event(row: Any) -> Event:
     position, at, kind, name, action, actor, generation, data = row
     fields = orjson.loads(data)
     previous_data = fields.pop(_PREVIOUS_KEY, None) or fields.pop(_PREVIOUS_METADATA_KEY, None)

@@ -31,15 +31,15 @@ def validate_model(model: type[Model], data: Mapping[str, Any]) -> Model:
         return model.model_validate(data)
     except ValidationError as error:
         # Values rejected by a custom validator are not coerced, as that would mask the error.
-        invalid_ids = {id(each["input"]) for each in error.errors() if not _is_refused(each)}
+        invalid_ids = {id(each["input"]) for each in error.errors() if not _is_custom_error(each)}
     return model.model_validate(parse_unquoted(dict(data), lambda value: id(value) in invalid_ids))
 
 
-def _is_refused(error: Mapping[str, Any]) -> bool:
+def _is_custom_error(error: Mapping[str, Any]) -> bool:
     return isinstance(error.get("ctx", {}).get("error"), Refused)
 
 
-def misread_values(
+def find_suspicious_values(
     raw: Any, parsed: Any, path: FieldPath = ()
 ) -> Iterator[tuple[FieldPath, Any, Any]]:
     """Yields (path, raw value, parsed value) for blank values and booleans used as numbers.
@@ -49,10 +49,10 @@ def misread_values(
     scalar = raw.meaning if isinstance(raw, Unquoted) else raw
     if isinstance(raw, Mapping) and isinstance(parsed, Mapping):
         for name, value in raw.items():
-            yield from misread_values(value, parsed.get(name), (*path, name))
+            yield from find_suspicious_values(value, parsed.get(name), (*path, name))
     elif isinstance(raw, list) and isinstance(parsed, list):
         for index, pair in enumerate(zip(raw, parsed, strict=False)):
-            yield from misread_values(*pair, (*path, index))
+            yield from find_suspicious_values(*pair, (*path, index))
     elif raw is None or (isinstance(scalar, bool) and type(parsed) in (int, float)):
         yield path, raw, parsed
     elif scalar is False and parsed is None:  # a spec omits some fields that are 0

@@ -83,17 +83,17 @@ def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
                     | ast.Attribute(attr=name)
                     | ast.Subscript(slice=ast.Constant(str() as name)),
                     other,
-                ) if (threshold := _constant(other)) is not None:
+                ) if (threshold := _evaluate_constant(other)) is not None:
                     yield name, threshold
 
 
-def _constant(node: ast.expr) -> float | None:
+def _evaluate_constant(node: ast.expr) -> float | None:
     """Evaluates a numeric literal or a product of literals. Returns None for other nodes."""
     match node:
         case ast.Constant(int() | float() as number):
             return number
         case ast.BinOp(left, ast.Mult(), right):
-            a, b = _constant(left), _constant(right)
+            a, b = _evaluate_constant(left), _evaluate_constant(right)
             return None if a is None or b is None else a * b
     return None
 
@@ -107,14 +107,14 @@ def _version_facts(version: ModelVersion, now: int) -> Facts:
         "expired": version.expires_at is not None and version.expires_at <= now,
         "family": version.family,
         "framework": version.framework,
-        "labels": defaultdict(_unknown, version.labels),
-        "metrics": defaultdict(_unknown, {k: v for k, v in test_metrics.items() if v == v}),
+        "labels": defaultdict(_missing_value, version.labels),
+        "metrics": defaultdict(_missing_value, {k: v for k, v in test_metrics.items() if v == v}),
         "owner": version.owner,
         "version": version.version,
     }
 
 
-def _unknown() -> None:
+def _missing_value() -> None:
     """Returns None. Used as the default factory for missing metrics and labels."""
 
 

@@ -50,14 +50,14 @@ def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
         return {}
     readers: dict[str, set[str]] = {}
     for stored in catalog.list():
-        versions = _versions(stored, gallery)
+        versions = _active_model_versions(stored, gallery)
         fingerprints = (each for version in versions for each in version.lineage.features.values())
         for fingerprint in (*_pinned_fingerprints(stored.resource), *fingerprints):
             readers.setdefault(fingerprint, set()).add(stored.resource.address)
     return {fingerprint: sorted(readers[fingerprint]) for fingerprint in sorted(readers)}
 
 
-def _versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
+def _active_model_versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
     """Yields the model versions in use by a deployment or an active experiment."""
     if stored.resource.kind == "Deployment":
         progress = progress_of(stored.status)

@@ -17,11 +17,11 @@ from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.language.expressions import micros
 from tondo.features.values.checks import duration_hint, lacks_unit
 
-Moment = datetime | str | int
+TimestampLike = datetime | str | int
 """A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
-Span = date | str | tuple[date | Moment, date | Moment]
+TimeRangeLike = date | str | tuple[date | TimestampLike, date | TimestampLike]
 """A time range: a UTC day, a ``FROM/UNTIL`` string, or a (start, exclusive end) pair."""
-Length = timedelta | str | int
+DurationLike = timedelta | str | int
 """A duration: a timedelta, a string such as ``7d``, or µs."""
 
 
@@ -59,14 +59,17 @@ def json_row(name: str, row: Any) -> dict[str, Any]:
     from tondo.features.frames.frame import read_row
 
     if isinstance(row, Mapping):  # an array or a series with one element becomes a scalar
-        row = {key: value.item() if _is_single(value) else value for key, value in row.items()}
+        row = {
+            key: value.item() if _is_singleton_array(value) else value for key, value in row.items()
+        }
     values = {} if row is None else read_row(name, row)
     return {
-        key: _int_if_whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()
+        key: _int_if_whole(_to_json_value(f"{name}[{key!r}]", value))
+        for key, value in values.items()
     }
 
 
-def _is_single(value: Any) -> bool:
+def _is_singleton_array(value: Any) -> bool:
     is_time = getattr(getattr(value, "dtype", None), "kind", "") in ("m", "M")
     return hasattr(value, "item") and getattr(value, "shape", ()) == (1,) and not is_time
 
@@ -77,11 +80,11 @@ def _int_if_whole(value: Any) -> Any:
     return int(value) if is_whole and str(value) != "-0.0" else value
 
 
-def _json_value(path: str, value: Any) -> Any:
+def _to_json_value(path: str, value: Any) -> Any:
     if isinstance(value, list):
-        return [_json_value(path, item) for item in value]
+        return [_to_json_value(path, item) for item in value]
     if isinstance(value, dict):
-        return {key: _json_value(path, item) for key, item in value.items()}
+        return {key: _to_json_value(path, item) for key, item in value.items()}
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, Decimal):
@@ -91,7 +94,7 @@ def _json_value(path: str, value: Any) -> Any:
     if value is None or isinstance(value, str | int | float):
         return value
     if hasattr(value, "tolist"):  # a tensor or a series
-        return _json_value(path, value.tolist())
+        return _to_json_value(path, value.tolist())
     message = f"{path} is {value!r:.80}, which is not a supported feature input type"
     raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
@@ -112,23 +115,25 @@ def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     return {name: str(value) for name, value in values.items()}
 
 
-def span_text(span: Span | None) -> str | None:
+def format_range_arg(span: TimeRangeLike | None) -> str | None:
     """Formats a time range; strings pass through. Raises BadInput for unsupported values."""
     if span is None or isinstance(span, str):
         return span
-    if _is_day(span):
+    if _is_date(span):
         return str(span)
     if isinstance(span, tuple | list) and len(span) == 2 and None not in span:
-        return "/".join(str(end if _is_day(end) else time_text(cast(Moment, end))) for end in span)
+        return "/".join(
+            str(end if _is_date(end) else format_time_arg(cast(TimestampLike, end))) for end in span
+        )
     hint = "Pass a date, such as date(2025, 3, 1), or a (start, end) pair of dates or timestamps."
     raise BadInput(f"{span!r} is not a time range", hint)
 
 
-def _is_day(value: object) -> bool:
+def _is_date(value: object) -> bool:
     return isinstance(value, date) and not isinstance(value, datetime)
 
 
-def time_text(timestamp: Moment | None) -> str | None:
+def format_time_arg(timestamp: TimestampLike | None) -> str | None:
     """Formats a timestamp as RFC 3339. Strings and None pass through."""
     if timestamp is None or isinstance(timestamp, str):
         return timestamp
@@ -141,12 +146,12 @@ def time_text(timestamp: Moment | None) -> str | None:
     return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
 
-def since_text(since: datetime | Length) -> str:
+def format_since_arg(since: datetime | DurationLike) -> str:
     """Formats a ``since`` argument, which is either a timestamp or a lookback duration."""
-    return (time_text(since) if isinstance(since, date) else length_text(since)) or ""
+    return (format_time_arg(since) if isinstance(since, date) else format_duration_arg(since)) or ""
 
 
-def length_text(duration: Length | None) -> str | None:
+def format_duration_arg(duration: DurationLike | None) -> str | None:
     """Formats a duration in milliseconds. Strings and None pass through."""
     if duration is None or isinstance(duration, str):
         return duration

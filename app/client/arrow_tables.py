@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.app.client.python_wording import in_python_terms
+from tondo.app.client.python_wording import rewrite_errors_for_python
 from tondo.app.errors import BadInput, TondoError
 from tondo.features.frames.files import (
     restore_columns,
+    restore_string_views,
     stored_table,
     with_row_numbers,
-    with_views,
     write_frame,
 )
 from tondo.features.frames.frame import read_frame
@@ -53,16 +53,16 @@ def paths_of(rows: Any) -> list[Path]:
 
 
 @contextmanager
-def files_of(rows: Any, home: Path) -> Iterator[list[Path]]:
+def as_files(rows: Any, home: Path) -> Iterator[list[Path]]:
     """Yields file paths for ``rows``, writing in-memory data to a temporary file first."""
     with ExitStack() as stack:
         paths = paths_of(rows)
-        stack.enter_context(in_python_terms(is_in_memory=not paths))
-        yield paths or [write_frame(read_frame(rows), stack.enter_context(scratch(home)))]
+        stack.enter_context(rewrite_errors_for_python(is_in_memory=not paths))
+        yield paths or [write_frame(read_frame(rows), stack.enter_context(scratch_directory(home)))]
 
 
 @contextmanager
-def files_in(
+def prepare_input_files(
     operation: AnyOperation, files: Mapping[str, Any], home: Path
 ) -> Iterator[dict[str, str | list[str]]]:
     """Yields an operation's input file paths, keyed by request field.
@@ -74,7 +74,7 @@ def files_in(
         for name, rows in files.items():
             if rows is None:
                 continue
-            paths = [str(path) for path in stack.enter_context(files_of(rows, home))]
+            paths = [str(path) for path in stack.enter_context(as_files(rows, home))]
             if operation.accepts_many_files(name):
                 paths_by_field[name] = paths
             elif len(paths) == 1:
@@ -100,7 +100,7 @@ def with_added_columns(
     return restore_columns(frame, read_arrow(out))
 
 
-def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
+def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
     """Calls ``load`` to ingest the rows, skipping in-memory columns with mixed types.
 
     The report lists the skipped columns and any skipped files in folders. Raises BadInput with the
@@ -114,7 +114,9 @@ def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResul
         return report
     frame = read_frame(rows)
     problems = {column.name: column.problem for column in frame.columns if column.problem}
-    readable = [with_views(column) for column in frame.columns if column.name not in problems]
+    readable = [
+        restore_string_views(column) for column in frame.columns if column.name not in problems
+    ]
     if problems and not readable:
         raise next(iter(problems.values()))
     try:
@@ -132,7 +134,7 @@ def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResul
 
 
 @contextmanager
-def scratch(home: Path) -> Iterator[Path]:
+def scratch_directory(home: Path) -> Iterator[Path]:
     """Yields a temporary directory inside the home, so that the home's permissions protect it."""
     home.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="scratch-", dir=home) as folder:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _TIMEOUT_S = 120.0
 _PART = 16 * 1024 * 1024
 """The upload chunk size in bytes. The API accepts up to twice this size."""
-_WAIT_S = 1
+_POLL_TIMEOUT_S = 1
 """The long-poll timeout, which is also the interval between progress updates."""
 _RESTART_TIMEOUT_S, _RETRY_DELAY_S = 60.0, 1.0
 _CONNECTION_HINT = "Check the URL and API key, and make sure that the platform is running."
@@ -77,14 +77,14 @@ class Connection:
         """
         id = self.ask("POST", path, body)["work"]
         try:
-            while not (state := self.look(f"/work/{id}", wait=_WAIT_S))["ended"]:
+            while not (state := self.look(f"/work/{id}", wait=_POLL_TIMEOUT_S))["ended"]:
                 if state["progress"]:
                     advance(*state["progress"])
         except KeyboardInterrupt:
             self.ask("DELETE", f"/work/{id}")
             raise
         if out is not None:
-            self._fetch(id, out)
+            self._download(id, out)
         return state["result"]
 
     def send(self, file: Path) -> str:
@@ -123,7 +123,7 @@ class Connection:
             response.read()
             return self._parse_json(response)
 
-    def _fetch(self, id: str, out: Path) -> None:
+    def _download(self, id: str, out: Path) -> None:
         """Atomically downloads an operation's output file."""
         with (
             atomic_write(out, out.with_name(f".{out.name}.part")) as temporary,

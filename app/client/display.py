@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from tondo.app.terminal.output import align_columns, as_yaml, cell, plain
+from tondo.app.terminal.output import align_columns, as_yaml, format_cell, to_json_types
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 Row = TypeVar("Row", bound=Mapping[str, Any])
 
 _log = logging.getLogger("tondo")
-has_notes: ContextVar[bool] = ContextVar("tondo_notes", default=False)
+in_cli_command: ContextVar[bool] = ContextVar("tondo_notes", default=False)
 """True while a CLI command is running, because the CLI prints remarks itself."""
 
 
@@ -28,7 +28,7 @@ class Result(dict[str, Any]):
 
     def __init__(self, data: Mapping[str, Any]) -> None:
         super().__init__(data)
-        if not has_notes.get():
+        if not in_cli_command.get():
             for line in (*data.get("remarks", ()), *data.get("warnings", ())):
                 _log.warning("%s", line)
 
@@ -37,7 +37,8 @@ class Result(dict[str, Any]):
 
     def _repr_html_(self) -> str:
         rows = "".join(
-            f"<tr><th>{escape(str(k))}</th><td>{_html(v)}</td></tr>" for k, v in self.items()
+            f"<tr><th>{escape(str(k))}</th><td>{_render_value(v)}</td></tr>"
+            for k, v in self.items()
         )
         return f"<table>{rows}</table>"
 
@@ -56,7 +57,9 @@ class Listing(list[Row]):
 
         from tondo.features.frames.frame import read_frame
 
-        return pa.table({column.name: column.values for column in read_frame(plain(self)).columns})
+        return pa.table(
+            {column.name: column.values for column in read_frame(to_json_types(self)).columns}
+        )
 
     def to_pandas(self) -> Any:
         """Converts the rows to a pandas DataFrame."""
@@ -67,25 +70,25 @@ class Listing(list[Row]):
 
     def __repr__(self) -> str:
         names = self._names()
-        lines = align_columns([names, *([cell(row.get(n)) for n in names] for row in self)])
+        lines = align_columns([names, *([format_cell(row.get(n)) for n in names] for row in self)])
         return "\n".join(lines) if self else "nothing"
 
     def _repr_html_(self) -> str:
         names = self._names()
         head = "".join(f"<th>{escape(name)}</th>" for name in names)
-        body = "".join(f"<tr>{_cells(row.get(name) for name in names)}</tr>" for row in self)
+        body = "".join(f"<tr>{_render_cells(row.get(name) for name in names)}</tr>" for row in self)
         return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
 
     def _names(self) -> list[str]:
         return list(dict.fromkeys(name for row in self for name in row))
 
 
-def _cells(values: Iterable[Any]) -> str:
-    return "".join(f"<td>{_html(value)}</td>" for value in values)
+def _render_cells(values: Iterable[Any]) -> str:
+    return "".join(f"<td>{_render_value(value)}</td>" for value in values)
 
 
-def _html(value: Any) -> str:
+def _render_value(value: Any) -> str:
     """Renders a value as HTML, using YAML for nested data."""
     is_nested = isinstance(value, Mapping | list) and value
-    text = as_yaml(value) if is_nested else cell(value)
+    text = as_yaml(value) if is_nested else format_cell(value)
     return f"<pre>{escape(text)}</pre>" if is_nested else escape(text)

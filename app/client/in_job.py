@@ -20,9 +20,9 @@ from tondo.app.errors import Usage
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.ray_jobs import chosen_id
+from tondo.app.installation.jobs.ray_jobs import user_job_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.features.system.progress import ProgressCallback, no_progress
@@ -51,7 +51,7 @@ def local_platform(
     """Opens the platform for direct file and process access. Raises Forbidden for non-operators."""
     if not is_operator(submitter):
         deny_operator_command(submitter, command)
-    return replace(open_platform(config, home), project=project_here() or submitter.project)
+    return replace(open_platform(config, home), project=detect_project() or submitter.project)
 
 
 def is_operator(submitter: Submitter) -> bool:
@@ -76,7 +76,7 @@ def deny_operator_command(submitter: Submitter, command: str) -> NoReturn:
     )
     if not _has_home(submitter):
         raise error
-    job = chosen_id(submitter.job) or "training"
+    job = user_job_id(submitter.job) or "training"
     with audit_attempt(_submitter_platform(submitter), "Job", job, "run", command):
         raise error
 
@@ -118,7 +118,7 @@ class JobStore(Remote):
 
     def __init__(self, submitter: Submitter, project: str = "") -> None:
         super().__init__(submitter.url)
-        project = project or project_here() or submitter.project
+        project = project or detect_project() or submitter.project
         self._submitter = submitter
         self._connection = replace(self._connection, key=job_token(), project=project)
 

@@ -132,10 +132,10 @@ class Store(Installation):
         out: str | Path = "",
         **arguments: Any,
     ) -> Any:
-        from tondo.app.client.arrow_tables import files_in
+        from tondo.app.client.arrow_tables import prepare_input_files
 
         home = self._platform.home.root
-        with files_in(operation, files or {}, home) as paths, progress(title) as advance:
+        with prepare_input_files(operation, files or {}, home) as paths, progress(title) as advance:
             if paths:
                 arguments["request"] = {**arguments["request"], **paths}
             if operation.writes_file:
@@ -214,9 +214,9 @@ class Store(Installation):
 
     @contextmanager
     def _scratch(self) -> Iterator[Path]:
-        from tondo.app.client.arrow_tables import scratch
+        from tondo.app.client.arrow_tables import scratch_directory
 
-        with scratch(self._platform.home.root) as folder:
+        with scratch_directory(self._platform.home.root) as folder:
             yield folder
 
     @property

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.local import Store
 from tondo.app.errors import Usage
 from tondo.app.installation.compose import open_platform
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.jobs.submitters import current_submitter
 from tondo.features.system.boundary import boundary
 
@@ -37,7 +37,7 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
 
         return open_in_job(submitter, None if home is None else Path(home), config)
     installation = open_platform(config, None if home is None else Path(home))
-    return Store(replace(installation, project=project_here()))
+    return Store(replace(installation, project=detect_project()))
 
 
 @boundary
@@ -54,7 +54,7 @@ def connect(url: str, key: str = "") -> Remote:
     submitter = None if key else current_submitter()
     if submitter is None:
         return Remote(url, key)
-    if not submitter.is_at(url):  # this machine's saved logins belong to another user
+    if not submitter.is_platform_url(url):  # this machine's saved logins belong to another user
         message = f"a job needs an API key for {url}"
         raise Usage(
             message, "Pass a key. For the job's own platform, use tondo.open() without TONDO_URL."

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from tondo.app.client.display import has_notes
+from tondo.app.client.display import in_cli_command
 from tondo.app.errors import TondoError
 from tondo.features.frames.files import FILE_NAMES
 from tondo.features.reading.format import DATES, DECIMALS, UNITS
 
 _FILE = re.compile("|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FILE_NAMES))
-_VALUES = {
+_OPTION_VALUE_PATTERNS = {
     "times": "|".join(["UTC", r"[A-Z]\w+(?:/[\w+-]+)+", *UNITS]),
     "dates": "|".join(DATES),
     "decimal": "|".join(map(re.escape, DECIMALS)),
@@ -25,7 +25,7 @@ _OPTION = re.compile(r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|
 
 
 @contextmanager
-def in_python_terms(*, is_in_memory: bool) -> Iterator[None]:
+def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
     """Rewrites errors for Python callers: ``--times UTC`` becomes ``times="UTC"``.
 
     For in-memory rows, the temporary file's name is replaced too. Does nothing in a CLI command.
@@ -33,9 +33,9 @@ def in_python_terms(*, is_in_memory: bool) -> Iterator[None]:
     try:
         yield
     except TondoError as error:
-        if not has_notes.get():
+        if not in_cli_command.get():
             message = _FILE.sub("the table", error.what) if is_in_memory else error.what
-            hint = error.hint if "tondo " in error.hint else _with_arguments(error.hint)
+            hint = error.hint if "tondo " in error.hint else _options_to_kwargs(error.hint)
             if is_in_memory:
                 hint = hint.replace(" the file", " the table")
             if error.args[:2] == (error.what, error.hint):
@@ -44,15 +44,15 @@ def in_python_terms(*, is_in_memory: bool) -> Iterator[None]:
         raise
 
 
-def _with_arguments(hint: str) -> str:
-    for name, values in _VALUES.items():
+def _options_to_kwargs(hint: str) -> str:
+    for name, values in _OPTION_VALUE_PATTERNS.items():
         value = rf"(?:{values})(?![\w-])"
         choices = rf"--{name} ({value}(?:(?:, | or ){value})*)"
-        hint = re.sub(choices, partial(_as_arguments, name, value), hint)
+        hint = re.sub(choices, partial(_format_kwargs, name, value), hint)
     return _OPTION.sub(lambda option: f"{option[1].replace('-', '_')}=", hint)
 
 
-def _as_arguments(name: str, value: str, choices: re.Match[str]) -> str:
+def _format_kwargs(name: str, value: str, choices: re.Match[str]) -> str:
     """Rewrites a match such as ``--times s or ms`` to ``times="s" or times="ms"``."""
     if name == "sheet":  # quoted already
         return f"{name}={choices[1]}"

@@ -17,11 +17,11 @@ from tondo.app.access.private_urls import is_secure_url
 from tondo.app.catalog.definitions import views_in
 from tondo.app.catalog.names import lent_views
 from tondo.app.catalog.resources import read_document
-from tondo.app.client.arrow_tables import files_in
+from tondo.app.client.arrow_tables import prepare_input_files
 from tondo.app.client.connection import Connection
 from tondo.app.client.installation import Installation
 from tondo.app.errors import BadInput, NotFound, Unavailable
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, AnyOperation, Page
 from tondo.app.projects.service.loading.paths import model_files
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
 
 _log = logging.getLogger("tondo.connection")
-_WAIT_S = 30
+_LONG_POLL_TIMEOUT_S = 30
 _POLL_S = 1.0
 _BEGINS_S = 600.0
 """Timeout for a training job to start."""
@@ -49,7 +49,7 @@ class Remote(Installation):
     def __init__(self, url: str, key: str = "") -> None:
         if key and not is_secure_url(url):
             _log.warning("Sending the API key unencrypted to %s. Use https:// if available.", url)
-        self._connection = Connection(url.rstrip("/"), key, project_here())
+        self._connection = Connection(url.rstrip("/"), key, detect_project())
 
     def __repr__(self) -> str:
         return f"tondo.connect({self._connection.url!r})"
@@ -100,7 +100,7 @@ class Remote(Installation):
                 {} if folder is None else {"code": stack.enter_context(pack_project(Path(folder)))}
             )
             paths_by_field = stack.enter_context(
-                files_in(operation, {**files, **code}, Path(gettempdir()))
+                prepare_input_files(operation, {**files, **code}, Path(gettempdir()))
             )
             yield {name: self._send(name, paths) for name, paths in paths_by_field.items()}
 
@@ -125,7 +125,9 @@ class Remote(Installation):
             since: ``"now"``, ``"start"``, or the ``token`` of a change to resume after.
         """
         while True:
-            page: ChangeFeedPage = self.ask("GET", "/changes", since=since, wait=_WAIT_S)
+            page: ChangeFeedPage = self.ask(
+                "GET", "/changes", since=since, wait=_LONG_POLL_TIMEOUT_S
+            )
             yield from page["changes"]
             since = page["next"]
 

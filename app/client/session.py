@@ -32,14 +32,14 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 @contextmanager
 def new_session(command: str = "this command") -> Iterator[None]:
     """Scopes one CLI invocation, so that the installation is opened at most once."""
-    from tondo.app.client.display import has_notes
+    from tondo.app.client.display import in_cli_command
 
-    token, notes_token = _current.set(_Session(command)), has_notes.set(True)
+    token, notes_token = _current.set(_Session(command)), in_cli_command.set(True)
     try:
         yield
     finally:
         _current.reset(token)
-        has_notes.reset(notes_token)
+        in_cli_command.reset(notes_token)
 
 
 def use_config(config: Path | None) -> None:
@@ -54,7 +54,7 @@ def platform() -> Platform:
     checks.
     """
     from tondo.app.installation.compose import open_platform
-    from tondo.app.installation.current_project import project_here
+    from tondo.app.installation.current_project import detect_project
     from tondo.app.installation.settings import URL_VARIABLE, remote_endpoint
 
     session = _current.get()
@@ -68,7 +68,7 @@ def platform() -> Platform:
         message = f"this command cannot be used over the control API of {remote[0]}"
         raise Usage(message, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
     if session.platform is None:
-        session.platform = replace(open_platform(session.config), project=project_here())
+        session.platform = replace(open_platform(session.config), project=detect_project())
     return session.platform
 
 
@@ -90,7 +90,7 @@ def current_client() -> Store | Remote:
     return Store(platform())
 
 
-def refuse_in_job() -> None:
+def require_operator_in_job() -> None:
     """Raises Forbidden in a non-operator's job. Guards commands that modify the OS user's files."""
     from tondo.app.installation.jobs.submitters import current_submitter
 
@@ -107,7 +107,11 @@ def _submitter() -> Submitter | None:
     from tondo.app.installation.settings import remote_endpoint
 
     submitter, remote = current_submitter(), remote_endpoint()
-    return submitter if submitter and (remote is None or submitter.is_at(remote[0])) else None
+    return (
+        submitter
+        if submitter and (remote is None or submitter.is_platform_url(remote[0]))
+        else None
+    )
 
 
 def library(project: Path | None) -> Library:

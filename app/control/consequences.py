@@ -8,7 +8,7 @@ from functools import cached_property
 
 from tondo.app.catalog.dependents import dependencies_of
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.warnings.source_changes import reinterpretations
+from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions.expecting import Expect
@@ -38,7 +38,7 @@ class Consequences:
     library: Library
     hidden: Collection[str] = ()
 
-    def of_new(self, resource: Resource) -> tuple[str, ...]:
+    def describe_create(self, resource: Resource) -> tuple[str, ...]:
         """Returns the notes and follow-up steps for a new resource."""
         view = resource.definition
         if isinstance(view, Source) and view.has_facts:
@@ -56,7 +56,7 @@ class Consequences:
             location = f"{location}: {size_text}"
         return (f"run tondo features materialize {view.name} ({location})", *_window_notes(view))
 
-    def of_change(self, before: Resource, resource: Resource) -> tuple[str, ...]:
+    def describe_update(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
         hidden_count = sum(address in self.hidden for address in self._all_readers(resource))
         hidden_note = (
@@ -65,25 +65,25 @@ class Consequences:
         return (*self._visible_effects(before, resource), *([hidden_note] if hidden_count else []))
 
     def _visible_effects(self, before: Resource, resource: Resource) -> tuple[str, ...]:
-        definition, effects = resource.definition, list(self.of_new(resource))
+        definition, effects = resource.definition, list(self.describe_create(resource))
         if isinstance(definition, Source | Entity):
             # Views that change semantically as a result are listed separately in the plan.
             views = (
                 f"view {name} reads it" for name in self._dependent_names(resource, "FeatureView")
             )
-            return (*views, *self._stored_rows(before.definition, definition))
+            return (*views, *self._stored_row_effects(before.definition, definition))
         if resource.kind in ("FeatureView", "RequestView"):
             effects += [
                 f"service {n} serves it" for n in self._dependent_names(resource, "FeatureService")
             ]
         return (*effects, *self._model_effects(before, resource))
 
-    def _stored_rows(self, old: object, new: object) -> Iterator[str]:
+    def _stored_row_effects(self, old: object, new: object) -> Iterator[str]:
         """Describes how a change to a source affects its stored rows."""
         if not isinstance(old, Source) or not isinstance(new, Source):
             return
         if old.at is not None or self.sizes.get(old.table, TableSize(0)).rows:
-            yield from reinterpretations(old, new)
+            yield from retroactive_effects(old, new)
         if new.at is not None:
             return
         # Rows are parsed and validated at ingestion, so new options do not affect stored rows.
@@ -95,7 +95,7 @@ class Consequences:
                 f"changing {changed} only affects new loads: the rows stored in {new.table} "
                 f"({size.rows:,}) are not reprocessed"
             )
-            yield _how_to_reload(new)
+            yield _reload_hint(new)
 
     def warnings(self, touched: Collection[str]) -> Iterator[str]:
         """Yields topic and deprecation warnings that involve a resource in ``touched``."""
@@ -113,7 +113,9 @@ class Consequences:
         services = self._dependent_names(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
         for service in services:
-            for model in _names(self._visible_readers(f"FeatureService/{service}"), "ModelFamily"):
+            for model in _names_of_kind(
+                self._visible_readers(f"FeatureService/{service}"), "ModelFamily"
+            ):
                 yield f"model {model} consumes service {service}: retrain it"
         deployments = self._dependent_names(resource, "Deployment") if services else []
         if deployments:
@@ -149,7 +151,7 @@ class Consequences:
 
     def _dependent_names(self, resource: Resource, kind: str) -> list[str]:
         """Returns the names of a resource's visible transitive dependents of one kind."""
-        return _names(self._all_readers(resource).difference(self.hidden), kind)
+        return _names_of_kind(self._all_readers(resource).difference(self.hidden), kind)
 
     def _all_readers(self, resource: Resource) -> set[str]:
         visited: set[str] = set()
@@ -171,7 +173,7 @@ def _load_options(source: Source) -> dict[str, object]:
     return options | {"expect": set() if source.keeps_unexpected else rules}
 
 
-def _how_to_reload(source: Source) -> str:
+def _reload_hint(source: Source) -> str:
     command = f"tondo features ingest {source.name} FILES"
     if source.stream is not None:  # streamed rows cannot be reloaded from files
         return f"to replace the rows in a time range, run {command} --replace FROM/UNTIL"
@@ -186,7 +188,7 @@ def _window_notes(view: FeatureView) -> Iterator[str]:
         yield f"windows can exceed their nominal length: {', '.join(overshoots)} (see hop=)"
 
 
-def _names(addresses: Iterable[str], kind: str) -> list[str]:
+def _names_of_kind(addresses: Iterable[str], kind: str) -> list[str]:
     return sorted(a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/"))
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.differences import difference_lines, differences
-from tondo.app.catalog.history import CHANGES, CREATE
+from tondo.app.catalog.history import CHANGE_ACTIONS, CREATE
 from tondo.app.catalog.resources import Resource, is_same_except_origin
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import Catalog, Event
@@ -43,7 +43,7 @@ def plan_against_catalog(
         replaced=catalog.replaced("FeatureView"),
         caller=caller,
     )
-    _refuse_unknown_versions(gallery, change_plan)
+    _check_pinned_versions(gallery, change_plan)
     if is_undo:
         return change_plan
     return replace(
@@ -52,7 +52,7 @@ def plan_against_catalog(
     )
 
 
-def _refuse_unknown_versions(gallery: Gallery, change_plan: Plan) -> None:
+def _check_pinned_versions(gallery: Gallery, change_plan: Plan) -> None:
     """Raises DefinitionError if a new or changed deployment pins a nonexistent version.
 
     The first version of a model may be deployed before it is trained.
@@ -92,7 +92,7 @@ def reject_stale_plan(catalog: Catalog, change_plan: Plan, position: int) -> Non
 
 def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) -> Iterator[str]:
     kind, name = _address(write)
-    events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGES]
+    events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGE_ACTIONS]
     first_change = next((e for e in events if e.was is not None or e.action == CREATE), None)
     stored = catalog.find(kind, name)
     current = None if stored is None else stored.resource
@@ -123,7 +123,7 @@ def _stale_copy_warnings(
             and is_same_except_origin(stored.resource, write.resource)
         ):
             continue
-        events = [e for e in catalog.events(kind, name) if e.action in CHANGES]
+        events = [e for e in catalog.events(kind, name) if e.action in CHANGE_ACTIONS]
         if isinstance(write, Put):
             reverted = [e for e in events if e.was and is_same_except_origin(e.was, write.resource)]
             if reverted:

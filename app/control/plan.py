@@ -117,7 +117,7 @@ def plan(
     untouched = (s.resource for address, s in before.items() if address not in affected_addresses)
     after = [*untouched, *new.values()]
     stopped_experiments = {
-        stored.resource.address for stored in current if _stays_ended(stored, new)
+        stored.resource.address for stored in current if _remains_stopped(stored, new)
     }
     active_resources = [
         resource for resource in after if resource.address not in stopped_experiments
@@ -125,7 +125,7 @@ def plan(
     old_resources = [stored.resource for stored in current]
     visibility = Visibility(caller, old_resources)
     hidden = {each.address for each in old_resources if not visibility.includes(each)} - new.keys()
-    _refuse_orphans([stored.resource for stored in deleted.values()], active_resources, hidden)
+    _check_no_dependents([stored.resource for stored in deleted.values()], active_resources, hidden)
     library = _check_as_caller(after, stopped_experiments, [*replaced, *old_resources], hidden)
     check_limits(old_resources, after)
     check_tiers(old_resources, after)
@@ -135,7 +135,7 @@ def plan(
     for address, resource in new.items():
         stored = before.get(address)
         previous = stored.resource if stored else None
-        change = _change(previous, resource, consequences, units.corrects(address))
+        change = _plan_change(previous, resource, consequences, units.changes_values(address))
         changes.append(change)
         if change.action != UNCHANGED:
             writes.append(Put(resource, stored.version if stored else 0))
@@ -162,7 +162,7 @@ def plan(
     return Plan(tuple(changes), tuple(writes), warnings)
 
 
-def _check(
+def _validate_resources(
     resources: Sequence[Resource], stopped: Collection[str], old_versions: Sequence[Resource]
 ) -> Library:
     """Validates the resources and returns their library. Raises DefinitionError on conflicts."""
@@ -182,11 +182,11 @@ def _check_as_caller(
 ) -> Library:
     """Validates the resources without revealing hidden resources in error messages."""
     try:
-        return _check(resources, stopped, old_versions)
+        return _validate_resources(resources, stopped, old_versions)
     except DefinitionError:
         if not hidden:
             raise
-    _check(_with_dependencies(resources, hidden), stopped, old_versions)
+    _validate_resources(_with_dependencies(resources, hidden), stopped, old_versions)
     raise DefinitionError(
         "this change would break a resource in another project that depends on it",
         "Add the new definition under a new name, or ask an operator which projects are affected.",
@@ -246,13 +246,13 @@ def _shared_storage_warnings(
                 )
 
 
-def _stays_ended(stored: StoredResource, new: Mapping[str, Resource]) -> bool:
+def _remains_stopped(stored: StoredResource, new: Mapping[str, Resource]) -> bool:
     """Whether ``stored`` is a stopped experiment that the plan leaves unchanged."""
     resource = stored.resource
-    return has_stopped(stored) and new.get(resource.address, resource).same_meaning(resource)
+    return has_stopped(stored) and new.get(resource.address, resource).is_equivalent_to(resource)
 
 
-def _refuse_orphans(
+def _check_no_dependents(
     deleted: Sequence[Resource], after: Sequence[Resource], hidden: Collection[str]
 ) -> None:
     for resource in deleted:
@@ -264,17 +264,17 @@ def _refuse_orphans(
             )
 
 
-def _change(
+def _plan_change(
     before: Resource | None, after: Resource, consequences: Consequences, has_new_units: bool
 ) -> Change:
     if before is None:
-        effects = consequences.of_new(after)
+        effects = consequences.describe_create(after)
         return Change(CREATE, after.kind, after.name, "", after.fingerprint, effects)
-    action, effects = UNCHANGED if before.same_text(after) else TEXT, ()
+    action, effects = UNCHANGED if before.is_identical_to(after) else TEXT, ()
     if before.project != after.project:
         effects = (f"moves from project {before.project!r} to {after.project!r}",)
-    if not before.same_meaning(after) or (has_new_units and action == TEXT):
-        action, effects = MEANING, (*effects, *consequences.of_change(before, after))
+    if not before.is_equivalent_to(after) or (has_new_units and action == TEXT):
+        action, effects = MEANING, (*effects, *consequences.describe_update(before, after))
     return Change(action, after.kind, after.name, before.fingerprint, after.fingerprint, effects)
 
 

@@ -33,7 +33,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import readers_in
 from tondo.app.control.others_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
-from tondo.app.deployments.policy.state_machine import ORDERS
+from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 KEY = "Key"
 """The kind used for API keys in the audit log. Keys are not catalog resources."""
-Sizes = Callable[[], Mapping[str, TableSize]]
+TableSizesProvider = Callable[[], Mapping[str, TableSize]]
 
 
 @dataclass(frozen=True)
@@ -56,8 +56,8 @@ class ControlService:
 
     catalog: Catalog
     gallery: Gallery
-    sizes: Sizes
-    _recording_run: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
+    sizes: TableSizesProvider
+    _run_lock: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs one command and returns its result. Raises BadInput for an unknown command."""
@@ -152,17 +152,19 @@ class ControlService:
         return to_data(self.gallery.move_alias(**move))
 
     def rollout(self, name: str, order: str, reason: str, actor: str = "") -> ResourceDocument:
-        """Applies a manual command from ``ORDERS`` to a deployment's rollout.
+        """Applies a manual command from ``ROLLOUT_ACTIONS`` to a deployment's rollout.
 
         Raises Conflict if no rollout is in a state that allows the command.
         """
-        if order not in ORDERS:
-            raise BadInput(f"a rollout cannot {order}", did_you_mean(order, ORDERS, "orders"))
+        if order not in ROLLOUT_ACTIONS:
+            raise BadInput(
+                f"a rollout cannot {order}", did_you_mean(order, ROLLOUT_ACTIONS, "orders")
+            )
         attribution = f"by {actor or 'an unknown person'}" + (f": {reason}" if reason else "")
 
         def apply_command(status: Status, now: int) -> Status:
             return status_of(
-                ORDERS[order](name, progress_of(status), attribution, now), now, status
+                ROLLOUT_ACTIONS[order](name, progress_of(status), attribution, now), now, status
             )
 
         data = {"order": order, "reason": reason}
@@ -225,12 +227,12 @@ class ControlService:
         self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any], project: str = ""
     ) -> ResourceDocument:
         """Creates or updates a training run and its status."""
-        with self._recording_run:
+        with self._run_lock:
             return document_of(save_run(self.catalog, name, spec, status_from(status), project))
 
     def accept_run(self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any]) -> None:
         """Records a newly submitted run, unless its job has already recorded it."""
-        with self._recording_run:
+        with self._run_lock:
             if self.catalog.find("Run", name) is None:
                 save_run(self.catalog, name, spec, status_from(status))
 

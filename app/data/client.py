@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app.client.arguments import (
+    DurationLike,
     JoinRowOptions,
-    Length,
-    Moment,
-    Span,
+    TimeRangeLike,
+    TimestampLike,
     Written,
+    format_duration_arg,
+    format_range_arg,
+    format_time_arg,
     join_names,
     json_row,
-    length_text,
     nest_format_options,
-    span_text,
-    time_text,
 )
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, has_notes
+from tondo.app.client.display import Listing, as_result, in_cli_command
 from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.errors import BadInput
 from tondo.features.system.lazy import lazy_module
@@ -89,7 +89,7 @@ class DataMethods(OperationClient):
         *,
         stream: bool = False,
         again: bool = False,
-        replace: Span | None = None,
+        replace: TimeRangeLike | None = None,
         sync: bool = False,
         project: str | Path | None = None,
         **written: Unpack[Written],
@@ -108,16 +108,22 @@ class DataMethods(OperationClient):
             project: A project to read the definitions from.
             **written: Parsing options, such as ``times="Europe/Berlin"``.
         """
-        from tondo.app.client.arrow_tables import load_readable
+        from tondo.app.client.arrow_tables import ingest_valid_columns
 
-        request: dict[str, Any] = {"stream": stream, "again": again, "replace": span_text(replace)}
+        request: dict[str, Any] = {
+            "stream": stream,
+            "again": again,
+            "replace": format_range_arg(replace),
+        }
         request |= {"written": written, "definitions": self._definitions(project)}
         if sync:
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
-        result = load_readable(rows, lambda table: work(files={"rows": table}, request=request))
-        if not has_notes.get():  # a command prints these counts in its summary
+        result = ingest_valid_columns(
+            rows, lambda table: work(files={"rows": table}, request=request)
+        )
+        if not in_cli_command.get():  # a command prints these counts in its summary
             result["remarks"] = [*result.get("remarks", ()), *rejection_remarks(result)]
         return as_result(result)
 
@@ -129,9 +135,9 @@ class DataMethods(OperationClient):
         time: str = "event_time",
         inclusive: bool = False,
         label: str | None = None,
-        within: Length | None = None,
+        within: DurationLike | None = None,
         label_on: str | Iterable[str] = (),
-        as_of: Moment | None = None,
+        as_of: TimestampLike | None = None,
         **more: Unpack[JoinRowOptions],
     ) -> pa.Table:
         """Adds point-in-time correct feature values to each row.
@@ -185,14 +191,14 @@ class DataMethods(OperationClient):
             self._work(join_operations.join, "join", files={"rows": rows}, out=out, request=request)
         )
 
-    def materialize(self, view: str, until: Moment | None = None) -> MaterializeResult:
+    def materialize(self, view: str, until: TimestampLike | None = None) -> MaterializeResult:
         """Loads a view's history into the online store.
 
         Args:
             view: The view's name.
             until: Only load rows that were available before this time.
         """
-        request, title = {"until": time_text(until)}, f"materialize {view}"
+        request, title = {"until": format_time_arg(until)}, f"materialize {view}"
         return as_result(
             self._work(feature_operations.materialize, title, view=view, request=request)
         )
@@ -203,7 +209,7 @@ class DataMethods(OperationClient):
         keys: Mapping[str, Any],
         *,
         request: Mapping[str, Any] | None = None,
-        at: Moment | None = None,
+        at: TimestampLike | None = None,
         explain: bool = False,
         text: bool = False,
     ) -> OnlineValues:
@@ -218,7 +224,7 @@ class DataMethods(OperationClient):
             text: Parse keys and request fields from strings.
         """
         query: dict[str, Any] = {"features": join_names(service), "keys": json_row("keys", keys)}
-        query |= {"request": json_row("request", request), "at": time_text(at)}
+        query |= {"request": json_row("request", request), "at": format_time_arg(at)}
         query |= {"explain": explain, "text": text}
         return as_result(self._do(feature_operations.read_values, request=query))
 
@@ -226,8 +232,8 @@ class DataMethods(OperationClient):
         self,
         view: str,
         *,
-        since: Moment | None = None,
-        until: Moment | None = None,
+        since: TimestampLike | None = None,
+        until: TimestampLike | None = None,
         rows: int = 50_000,
     ) -> ComputedStatistics:
         """Computes and stores statistics for a view's features.
@@ -238,7 +244,7 @@ class DataMethods(OperationClient):
             until: Only sample events before this time.
             rows: The maximum number of events to sample.
         """
-        request = {"from": time_text(since), "until": time_text(until), "rows": rows}
+        request = {"from": format_time_arg(since), "until": format_time_arg(until), "rows": rows}
         title = f"statistics of {view}"
         return as_result(
             self._work(feature_operations.compute_statistics, title, view=view, request=request)
@@ -252,22 +258,26 @@ class DataMethods(OperationClient):
         self,
         features: str | Iterable[str],
         *,
-        within: Length | None = None,
+        within: DurationLike | None = None,
         label_on: str | Iterable[str] = (),
-        as_of: Moment | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
-        every: Length | None = None,
+        as_of: TimestampLike | None = None,
+        since: TimestampLike | None = None,
+        until: TimestampLike | None = None,
+        every: DurationLike | None = None,
         label_id: str = "",
         project: str | Path | None = None,
         **more: Any,
     ) -> dict[str, Any]:
         """Builds a join request. ``more`` holds other request fields and parsing options."""
         request = {"features": join_names(features), **nest_format_options(more)}
-        request |= {"within": length_text(within), "labelOn": join_names(label_on) or None}
-        request |= {"labelId": label_id or None, "asOf": time_text(as_of)}
-        request |= {"from": time_text(since), "until": time_text(until)}
-        return {**request, "every": length_text(every), "definitions": self._definitions(project)}
+        request |= {"within": format_duration_arg(within), "labelOn": join_names(label_on) or None}
+        request |= {"labelId": label_id or None, "asOf": format_time_arg(as_of)}
+        request |= {"from": format_time_arg(since), "until": format_time_arg(until)}
+        return {
+            **request,
+            "every": format_duration_arg(every),
+            "definitions": self._definitions(project),
+        }
 
     def offline_views(self, service: str) -> list[str]:
         """Lists the service's views that have not been materialized."""
@@ -286,7 +296,7 @@ class DataMethods(OperationClient):
         rows: Any,
         features: str | Iterable[str],
         *,
-        splits: Mapping[str, tuple[Moment | None, Moment | None]] | None = None,
+        splits: Mapping[str, tuple[TimestampLike | None, TimestampLike | None]] | None = None,
         shares: Mapping[str, float] | None = None,
         **options: Any,
     ) -> CreatedTrainingSet:
@@ -305,7 +315,7 @@ class DataMethods(OperationClient):
             hint = "Pass splits={'train': (None, cutoff), 'test': (cutoff, None)}."
             raise BadInput(f"splits={splits!r} must map names to periods", hint)
         periods = {
-            name: f"{time_text(start) or ''}..{time_text(end) or ''}"
+            name: f"{format_time_arg(start) or ''}..{format_time_arg(end) or ''}"
             for name, (start, end) in (splits or {}).items()
         }
         request = self._rows(features, **options) | {"splits": periods, "shares": shares or {}}

@@ -20,9 +20,9 @@ from tondo.app.deployments.results import (
     RolloutStatus,
     UndoneRollout,
 )
-from tondo.app.deployments.service.examples import example_of, predict_command
+from tondo.app.deployments.service.examples import build_example_request, predict_command
 from tondo.app.deployments.service.explaining import explain
-from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
+from tondo.app.deployments.service.rollouts import check_outcomes, get_rollout_status, order
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.operations.declaring import Scope, operation
@@ -56,7 +56,7 @@ class Question(BaseModel):
 @operation("GET", "/rollouts/{deployment}", Role.VIEWER)
 def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus:
     """Returns a rollout's stages and the results of the latest stage."""
-    state = rollout_of(platform, deployment)
+    state = get_rollout_status(platform, deployment)
     project = subject_project_lookup(platform)(f"Deployment/{deployment}")
     return {**state, "hint": hint_for(who, state["hint"], project)}
 
@@ -123,7 +123,7 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
     spec = _deployment_spec(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)
-        request = example_of(platform, version, spec.part)
+        request = build_example_request(platform, version, spec.part)
     result: PredictionExample = {
         "model": spec.served_as,
         "version": version.name,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Length, length_text
+from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
@@ -50,7 +50,7 @@ class DiagnosticMethods(OperationClient):
         """
         return Listing(self._do(overview_operations.slo, project=project))
 
-    def logs(self, request_id: str = "", since: Length = "1d") -> Listing[LogEntry]:
+    def logs(self, request_id: str = "", since: DurationLike = "1d") -> Listing[LogEntry]:
         """Returns log entries from all processes, oldest first.
 
         Args:
@@ -58,7 +58,9 @@ class DiagnosticMethods(OperationClient):
             since: How far back to look, such as ``"2h"`` or ``"7d"``.
         """
         return Listing(
-            self._do(status_operations.read_logs, request=request_id, since=length_text(since))
+            self._do(
+                status_operations.read_logs, request=request_id, since=format_duration_arg(since)
+            )
         )
 
     def next_command(self) -> NextStep:

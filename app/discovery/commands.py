@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.session import current_client, library, platform
-from tondo.app.data.commands.statistics import statistics_text
+from tondo.app.data.commands.statistics import format_statistics
 from tondo.app.terminal.output import (
     Columns,
     Output,
@@ -29,7 +29,7 @@ def _string_option(name: str, help: str) -> Any:
     return Annotated[str | None, typer.Option(name, help=help)]
 
 
-_filters = with_options(
+_with_filter_options = with_options(
     "filters",
     {
         "owner": _string_option("--owner", "Filter by owner."),
@@ -49,8 +49,8 @@ Offset = Annotated[int, typer.Option(min=0, help="Skip this many results.")]
 
 def register(app: typer.Typer) -> None:
     """Adds the ``list``, ``search`` and ``describe`` commands."""
-    app.command("list")(_filters(list_features))
-    app.command()(_filters(search))
+    app.command("list")(_with_filter_options(list_features))
+    app.command()(_with_filter_options(search))
     app.command()(describe)
 
 
@@ -63,7 +63,7 @@ def list_features(
 ) -> None:
     """List features, optionally filtered by owner, tag, entity or source."""
     empty_message = "No features found." if not filters else "No feature matches these filters."
-    _show(_search_page(project, "", filters, limit, offset), offset, output, empty_message)
+    _show_matches(_search_page(project, "", filters, limit, offset), offset, output, empty_message)
 
 
 def search(
@@ -85,7 +85,7 @@ def search(
     empty_message = (
         f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
     )
-    _show(page, offset, output, empty_message)
+    _show_matches(page, offset, output, empty_message)
 
 
 def describe(
@@ -114,7 +114,7 @@ def _format_description(data: Description) -> str:
     if not data.get("usersElsewhere"):
         fields.pop("usersElsewhere", None)
     text = as_yaml(fields)
-    return f"{text}\n\n{statistics_text(data['statistics'])}" if "statistics" in data else text
+    return f"{text}\n\n{format_statistics(data['statistics'])}" if "statistics" in data else text
 
 
 def _search_page(
@@ -134,7 +134,7 @@ def _search_page(
         return search_index(features, text, FeatureFilters(**filters), limit, offset)
 
 
-def _show(page: FeatureMatches, offset: int, output: Output, empty_message: str) -> None:
+def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_message: str) -> None:
     columns: Columns[ListedFeature] = {
         "FEATURE": lambda row: row["ref"],
         "TYPE": lambda row: row["dtype"],

@@ -17,7 +17,7 @@ from tondo.app.discovery.results import (
     ViewDescription,
 )
 from tondo.app.discovery.service.describe import describe as describe_in
-from tondo.app.discovery.service.graph import addresses_of
+from tondo.app.discovery.service.graph import owner_addresses
 from tondo.app.discovery.service.index import FeatureFilters
 from tondo.app.discovery.service.search import applied_features, search_index
 from tondo.app.errors import NotFound
@@ -79,7 +79,7 @@ def describe(
         raise not_found("", of)
     if "view" in description:
         add_statistics(platform.home, description)
-    hide_other_users(platform, who, description)
+    redact_consumers(platform, who, description)
     return description
 
 
@@ -110,14 +110,14 @@ def node_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
     project_of = subject_project_lookup(platform)
 
     def is_visible(node: str) -> bool:
-        addresses = addresses_of(node)
+        addresses = owner_addresses(node)
         project = next(filter(None, map(project_of, addresses)), "")
         return not addresses or who.may(Role.VIEWER, project)
 
     return is_visible
 
 
-def hide_other_users(platform: Platform, who: Identity, description: Description) -> None:
+def redact_consumers(platform: Platform, who: Identity, description: Description) -> None:
     """Replaces the consumers that the caller cannot access with a count in ``usersElsewhere``."""
     is_visible, hidden = node_filter(platform, who), 0
     if "services" in description:

@@ -11,7 +11,7 @@ from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.discovery import operations
 from tondo.app.discovery.results import FeatureDescription, LineageGraph, ViewDescription
 from tondo.app.discovery.service.describe import describe_feature, describe_view
-from tondo.app.discovery.service.graph import graph_of
+from tondo.app.discovery.service.graph import build_lineage_graph
 from tondo.app.discovery.service.search import applied_features
 from tondo.app.operations.declaring import Scope
 
@@ -33,7 +33,7 @@ def show_view(
             else describe_view(discovery, view)
         )
     operations.add_statistics(platform.home, description)
-    operations.hide_other_users(platform, who, description)
+    operations.redact_consumers(platform, who, description)
     return description
 
 
@@ -45,4 +45,4 @@ def lineage(
 ) -> LineageGraph:
     """Returns the graph of a node's upstream and downstream dependencies."""
     with applied_features(platform) as discovery:
-        return graph_of(discovery.index, of, operations.node_filter(platform, who))
+        return build_lineage_graph(discovery.index, of, operations.node_filter(platform, who))

@@ -7,7 +7,7 @@ from functools import partial
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.erasure.results import ErasureRecord
-from tondo.app.erasure.service.proof import proofs, redact_proof
+from tondo.app.erasure.service.proof import read_proofs, redact_proof
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.project_lookup import subject_project_lookup
 
@@ -21,7 +21,7 @@ def erasures(platform: PlatformDep, who: Caller) -> list[ErasureRecord]:
     can_view = partial(who.may, Role.VIEWER)
     visible_proofs = [
         proof
-        for proof in proofs(platform.home.erasures)
+        for proof in read_proofs(platform.home.erasures)
         if any(map(can_view, [project_of(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
     ]
     with platform.catalog() as catalog:

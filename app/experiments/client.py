@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Moment, time_text
+from tondo.app.client.arguments import TimestampLike, format_time_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
@@ -20,7 +20,7 @@ class ExperimentMethods(OperationClient):
     """Experiment methods shared by ``Store`` and ``Remote``."""
 
     def experiment(
-        self, name: str, *, until: Moment | None = None, segment: str = ""
+        self, name: str, *, until: TimestampLike | None = None, segment: str = ""
     ) -> ExperimentReport:
         """Compares an experiment's arms, after checking that the assignment is valid.
 
@@ -29,7 +29,7 @@ class ExperimentMethods(OperationClient):
             until: Use only data before this time. Defaults to now.
             segment: A key or request field to break the results down by.
         """
-        options = {"until": time_text(until) or "", "segment": segment}
+        options = {"until": format_time_arg(until) or "", "segment": segment}
         return as_result(self._do(operations.experiment_report, experiment=name, **options))
 
     def adapt(self, experiment: str) -> AdaptedExperiment:

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, align_columns, cell, note, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    format_cell,
+    note,
+    show_one,
+)
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
@@ -65,7 +72,7 @@ def adapt(
     """Shift traffic toward the better arms now, without waiting for an automatic update."""
     result = current_client().adapt(name)
     rows = [
-        [arm, f"{share:.1%}", cell(result["best"].get(arm))]
+        [arm, f"{share:.1%}", format_cell(result["best"].get(arm))]
         for arm, share in result["shares"].items()
     ]
     show_one(result, output, lambda: "\n".join(align_columns([["ARM", "SHARE", "BEST"], *rows])))
@@ -75,7 +82,7 @@ def _format_report(report: ExperimentReport) -> str:
     ratio = report["sampleRatio"]
     header = ["ARM", "VERSIONS", "UNITS", *(["SHARE"] if ratio is not None else [])]
     arms = [
-        [arm["arm"], cell(arm["versions"]), f"{arm['units']:,}", f"{arm['share']:.0%}"]
+        [arm["arm"], format_cell(arm["versions"]), f"{arm['units']:,}", f"{arm['share']:.0%}"]
         for arm in report["arms"]
     ]
     lines = [decision["text"] for decision in report["decisions"]]
@@ -83,16 +90,16 @@ def _format_report(report: ExperimentReport) -> str:
     comparisons = [*report["metrics"], *report["segments"]]
     if comparisons:
         names = ["METRIC", "ARM", "SEGMENT", "UNITS", "CONTROL", "DIFFERENCE", "LOW", "HIGH", "P"]
-        lines += ["", *align_columns([names, *map(_cells, comparisons)])]
+        lines += ["", *align_columns([names, *map(_format_comparison, comparisons)])]
     return "\n".join(lines)
 
 
-def _cells(row: ArmComparison) -> list[str]:
+def _format_comparison(row: ArmComparison) -> list[str]:
     values = row["control"], row["difference"], row["low"], row["high"]
     p_value = row["pValue"]
     return [
         *(row["metric"], row["arm"], row["segment"] or "-"),
         f"{row['units'][0]:,}+{row['units'][1]:,}",
-        *map(cell, values),
+        *map(format_cell, values),
         "-" if p_value is None else "<0.0001" if p_value < 0.0001 else f"{p_value:.4f}",
     ]

@@ -162,7 +162,7 @@ class Platform:
         copy.follow(_COPY_INTERVAL_S)
         return copy
 
-    def share_outage_store(self) -> None:
+    def upload_outage_snapshots(self) -> None:
         """Uploads the outage snapshots to object storage, if configured, for other nodes."""
         if not self.settings.storage.url:
             return
@@ -226,7 +226,7 @@ class Platform:
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
-        clients = redis_with_limits(settings) if settings.store == "redis" else ()
+        clients = redis_readers_by_timeout(settings) if settings.store == "redis" else ()
         return GuardedReads(TimelyReads(self.online(), clients), breaker)
 
     def missed_by_data_centres(self) -> dict[str, tuple[str, ...]]:
@@ -247,7 +247,7 @@ class Platform:
         Raises Conflict if the stream's existing log has a different partition count or backend.
         """
         settings = self.settings.stream
-        _check_log(self.home.log / stream, settings)
+        _pin_log_backend(self.home.log / stream, settings)
         if settings.log == "kafka":
             return kafka_log(settings, stream, partitions, self.clock)
         if settings.log == "redis":
@@ -265,11 +265,11 @@ class Platform:
         local = Snapshots(folder, LocalArtifacts(folder))
         if not self.settings.storage.url:
             return local
-        from tondo.features.stream.snapshots import StorageMarks
+        from tondo.features.stream.snapshots import ObjectMarkerStore
         from tondo.training.stored import StoredArtifacts
 
         files, marks = self._remote_folders(folder / "files"), self._storage(folder / "marks")
-        remote = Snapshots(folder, StoredArtifacts(files), StorageMarks(marks))
+        remote = Snapshots(folder, StoredArtifacts(files), ObjectMarkerStore(marks))
         if folder.exists():  # local snapshots that predate object storage
             remote.take_over(local)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
@@ -402,7 +402,7 @@ class Platform:
             library = library_of(resources, catalog.replaced("FeatureView"))
         return self.with_table_schemas(library)
 
-    def defined(self) -> ActiveDefinitions:
+    def active_definitions(self) -> ActiveDefinitions:
         """Returns the current definitions, plus the consumers of superseded view versions."""
         with self.catalog() as catalog, self.gallery() as gallery:
             return ActiveDefinitions(self.library(), readers_in(catalog, gallery))
@@ -491,7 +491,7 @@ def redis_store(settings: OnlineSettings) -> OnlineStore:
     return RedisStore(connect(options), prefix=settings.redis_prefix)
 
 
-def redis_with_limits(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]:
+def redis_readers_by_timeout(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]:
     """Returns (maximum wait in µs, Redis reader) pairs in descending order of timeout.
 
     The maximum wait is twice the timeout, which applies separately to connecting and reading.
@@ -527,7 +527,7 @@ def cassandra_database(settings: OnlineSettings) -> Database:
     )
 
 
-def _check_log(folder: Path, settings: StreamSettings) -> None:
+def _pin_log_backend(folder: Path, settings: StreamSettings) -> None:
     """Pins a stream to its log backend, since offsets are only valid within one log.
 
     Raises Conflict if the backend has changed: workers would resume at their old offsets and

@@ -12,7 +12,7 @@ from tondo.features.system.project_folders import PROJECT_FILES
 from tondo.features.values.yaml_text import Loader
 
 
-def project_here(folder: Path | None = None) -> str:
+def detect_project(folder: Path | None = None) -> str:
     """Returns the name of the project that contains ``folder``, or "" if there is none.
 
     By default, uses the project environment variable and then the working directory.

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     import httpx
 
 _TIMEOUT_S = 30.0
-_JSON = {"Content-Type": "application/json"}
-_ERRORS: Mapping[int, type[TondoError]] = {
+_JSON_HEADERS = {"Content-Type": "application/json"}
+_ERRORS_BY_STATUS: Mapping[int, type[TondoError]] = {
     400: BadInput,
     404: NotFound,
     409: Conflict,
@@ -61,7 +61,7 @@ def post_to_service(platform: Platform, path: str, body: Any) -> Any:
     payload = json.dumps(body).encode()  # httpx would refuse NaN
     with open_client(platform) as client:
         try:
-            response = client.post(path, content=payload, headers=_JSON)
+            response = client.post(path, content=payload, headers=_JSON_HEADERS)
         except httpx.HTTPError as error:
             raise Unavailable(
                 f"{client.base_url} is not responding: {error}", "Run: tondo status"
@@ -79,7 +79,7 @@ def error_from_response(response: Any) -> TondoError:
         hint = str(problem.get("hint", ""))
     except (ValueError, AttributeError):
         what, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
-    error_type = _ERRORS.get(response.status_code, AppError)
+    error_type = _ERRORS_BY_STATUS.get(response.status_code, AppError)
     if response.status_code == 500:
         return ServerError(what, hint or "Run: tondo status")
     if response.status_code in (429, 502, 503, 504):

@@ -23,9 +23,9 @@ from tondo.app.installation.home import Home
 from tondo.features.system.ray_internals import SharedValues, matches_selector
 
 _SHARED = SharedValues(b"tondo")
-_CLUSTER, _LATEST = "cluster", "latest"
+_CLUSTER_KEY, _VERSION_KEY = "cluster", "latest"
 _POLL_S = 0.5
-_HEAD = "node:__internal_head__"
+_HEAD_RESOURCE = "node:__internal_head__"
 """The Ray resource that only the head node has."""
 _PIN_AMOUNT = 0.001
 """A nominal resource amount, used only to pin a task or actor to a node."""
@@ -65,7 +65,7 @@ class HomePublisher:
                         _SHARED.put(name, file.read_bytes())
                         self._published[name], changed = stamp, True
             if changed:
-                _SHARED.put(_LATEST, repr(sorted(self._published.items())).encode())
+                _SHARED.put(_VERSION_KEY, repr(sorted(self._published.items())).encode())
 
 
 class HomeFollower:
@@ -80,7 +80,7 @@ class HomeFollower:
         """Copies newly published files, unless this node now owns the home."""
         if not self._copied.exists():
             return
-        latest = _SHARED.get(_LATEST)
+        latest = _SHARED.get(_VERSION_KEY)
         if latest is None or latest == self._latest:
             return
         for name, file in self._files.items():
@@ -92,17 +92,17 @@ class HomeFollower:
 
 def announce_cluster(cluster: str) -> None:
     """Announces to other nodes that the platform is up with the given cluster id."""
-    _SHARED.put(_CLUSTER, cluster.encode())
+    _SHARED.put(_CLUSTER_KEY, cluster.encode())
 
 
 def withdraw_cluster() -> None:
     """Removes the cluster announcement, signaling to other nodes that the platform is down."""
-    _SHARED.remove(_CLUSTER)
+    _SHARED.remove(_CLUSTER_KEY)
 
 
 def announced_cluster_id() -> str | None:
     """Returns the announced cluster id, or None if the home is not being replicated."""
-    cluster = _SHARED.get(_CLUSTER)
+    cluster = _SHARED.get(_CLUSTER_KEY)
     return None if cluster is None else cluster.decode()
 
 
@@ -111,7 +111,9 @@ def nodes_without_home(home: Home) -> dict[str, str]:
     if is_shared(home.root) or announced_cluster_id() is None:
         return {}
     nodes = [node for node in _nodes() if node["Alive"]]
-    head_addresses = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
+    head_addresses = {
+        node["NodeManagerAddress"] for node in nodes if _HEAD_RESOURCE in node["Resources"]
+    }
     workers = [
         node
         for node in nodes
@@ -123,7 +125,7 @@ def nodes_without_home(home: Home) -> dict[str, str]:
 def home_placement(home: Home) -> dict[str, Any]:
     """Returns Ray options that pin work to the home's node; empty if all nodes share the home."""
     is_on_all_nodes = is_shared(home.root) or announced_cluster_id() is None
-    return {} if is_on_all_nodes else {"resources": {_HEAD: _PIN_AMOUNT}}
+    return {} if is_on_all_nodes else {"resources": {_HEAD_RESOURCE: _PIN_AMOUNT}}
 
 
 def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,7 +135,7 @@ def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
     """
     if not nodes_without_home(home):
         return dict(options)
-    node = next(node for node in _nodes() if node["Alive"] and _HEAD in node["Resources"])
+    node = next(node for node in _nodes() if node["Alive"] and _HEAD_RESOURCE in node["Resources"])
     accelerator = options.get("accelerator_type")
     required = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
     required |= {
@@ -161,7 +163,7 @@ def has_home(home: Home) -> bool:
     import ray
 
     return is_shared(home.root) or str(ray.util.get_node_ip_address()) in {
-        node["NodeManagerAddress"] for node in _nodes() if _HEAD in node["Resources"]
+        node["NodeManagerAddress"] for node in _nodes() if _HEAD_RESOURCE in node["Resources"]
     }
 
 

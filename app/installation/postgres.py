@@ -42,7 +42,9 @@ class PostgresSchema(Database):
     name: str
     password_file: str = ""
     takeover_s: float = _TAKEOVER_S
-    _spare: list[PostgresConnection] = field(default_factory=list, compare=False, repr=False)
+    _idle_connections: list[PostgresConnection] = field(
+        default_factory=list, compare=False, repr=False
+    )
     _seen: list[bool] = field(default_factory=list, compare=False, repr=False)
 
     def __str__(self) -> str:
@@ -51,7 +53,7 @@ class PostgresSchema(Database):
     def exists(self) -> bool:
         if not self._seen:
             with closing(_Session(self)) as db:
-                if _is_created(db):
+                if _schema_exists(db):
                     self._seen.append(True)
         return bool(self._seen)
 
@@ -62,7 +64,7 @@ class PostgresSchema(Database):
         db = _ExclusiveWriter(self)
         try:
             with db.transaction():
-                if not _is_created(db):
+                if not _schema_exists(db):
                     db.execute(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}")
                 db.execute(schema["postgres"])
                 upgrade(db)
@@ -78,10 +80,10 @@ class PostgresSchema(Database):
         with closing(_Session(self)) as db:
             return str(_scalar(db.execute("SELECT writer FROM about")))
 
-    def take_spare(self) -> PostgresConnection | None:
+    def take_idle_connection(self) -> PostgresConnection | None:
         """Takes an idle connection from the pool; returns None if there is none."""
         with suppress(IndexError):
-            return self._spare.pop()
+            return self._idle_connections.pop()
         return None
 
     def connect(self) -> PostgresConnection:
@@ -93,13 +95,13 @@ class PostgresSchema(Database):
     def give_back(self, link: PostgresConnection) -> None:
         """Returns a connection to the pool, or closes it if it is busy or the pool is full."""
         is_idle = link.info.transaction_status == pq.TransactionStatus.IDLE
-        if is_idle and len(self._spare) < _MAX_IDLE_CONNECTIONS:
-            self._spare.append(link)
+        if is_idle and len(self._idle_connections) < _MAX_IDLE_CONNECTIONS:
+            self._idle_connections.append(link)
         else:
             link.close()
 
 
-def _is_created(db: Connection) -> bool:
+def _schema_exists(db: Connection) -> bool:
     return _scalar(db.execute("SELECT to_regclass('about')")) is not None
 
 
@@ -113,7 +115,7 @@ class _Session(Connection):
         self._place = schema
         self._in_transaction = False
         with _translate_errors():
-            self._link = (not self._may_write and schema.take_spare()) or self._connect()
+            self._link = (not self._may_write and schema.take_idle_connection()) or self._connect()
 
     def _connect(self) -> PostgresConnection:
         return self._place.connect()

@@ -23,7 +23,7 @@ _KEEPALIVE = {
     "user_timeout": 8_000,
 }
 """TCP keepalive settings that let either end detect a dead peer within 8 s."""
-_CLIENT: dict[str, str | int] = {
+_DEFAULT_PARAMETERS: dict[str, str | int] = {
     "connect_timeout": 5,
     "application_name": "tondo",
     **{name.replace("user", "tcp_user"): value for name, value in _KEEPALIVE.items()},
@@ -78,7 +78,7 @@ def _backend_pid(connection: PostgresConnection) -> int:
 
 
 def _connect(url: str, password_file: str) -> PostgresConnection:
-    parameters = {**_CLIENT, **conninfo_to_dict(url)}
+    parameters = {**_DEFAULT_PARAMETERS, **conninfo_to_dict(url)}
     if password_file:
         parameters["password"] = Path(password_file).read_text().strip()
     # RawCursor sends statements unchanged, with PostgreSQL's own $1 placeholders.

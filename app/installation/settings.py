@@ -26,7 +26,7 @@ from pydantic import (
 )
 
 from tondo.app.access.private_urls import LOOPBACK, is_secure_url
-from tondo.app.catalog.validation import misread_values, validate_model
+from tondo.app.catalog.validation import find_suspicious_values, validate_model
 from tondo.app.errors import SettingsError
 from tondo.app.installation.disks import is_shared
 from tondo.features.values.naming import did_you_mean
@@ -65,12 +65,12 @@ _AbsolutePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
-def _switch(value: Any) -> Any:
+def _bool_to_on_off(value: Any) -> Any:
     """Converts a YAML boolean to ``"on"`` or ``"off"``."""
     return ("on" if value else "off") if isinstance(value, bool) else value
 
 
-def _not_blank(value: Any) -> Any:
+def _reject_blank(value: Any) -> Any:
     """Rejects an empty path, which would mean the current directory."""
     if isinstance(value, str) and not value.strip():
         raise ValueError("must not be empty")
@@ -89,25 +89,25 @@ def _has_password(url: str) -> bool:
     return bool(at and ":" in user) or "password=" in url
 
 
-class _Group(BaseModel):
+class _SettingsGroup(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     @model_validator(mode="before")
     @classmethod
-    def _nothing_left_to_fill_in(cls, data: Any) -> Any:
+    def _reject_placeholders(cls, data: Any) -> Any:
         for name, value in data.items() if isinstance(data, Mapping) else ():
             if isinstance(value, str) and (match := _PLACEHOLDER.search(value)):
                 raise ValueError(f"replace the placeholder {match[0]} in {name}")
         return data
 
 
-class HttpSettings(_Group):
+class HttpSettings(_SettingsGroup):
     """Settings for the HTTP server that serves predictions, features and the control API."""
 
     host: str
     port: Port
-    auth: Annotated[Literal["on", "off"], BeforeValidator(_switch)]
-    api: Annotated[Literal["auto", "on", "off"], BeforeValidator(_switch)]
+    auth: Annotated[Literal["on", "off"], BeforeValidator(_bool_to_on_off)]
+    api: Annotated[Literal["auto", "on", "off"], BeforeValidator(_bool_to_on_off)]
 
     @property
     def is_local(self) -> bool:
@@ -115,13 +115,13 @@ class HttpSettings(_Group):
         return self.host in LOOPBACK
 
     @model_validator(mode="after")
-    def _open_only_on_loopback(self) -> HttpSettings:
+    def _require_auth_unless_local(self) -> HttpSettings:
         if self.auth == "off" and not self.is_local:
             raise ValueError(f"auth: off is allowed on loopback only, not on host {self.host}")
         return self
 
 
-class SignOnSettings(_Group):
+class SignOnSettings(_SettingsGroup):
     """Settings for single sign-on with OpenID Connect. An empty ``issuer`` disables it."""
 
     issuer: str
@@ -135,7 +135,7 @@ class SignOnSettings(_Group):
     viewers: Annotated[str, BeforeValidator(_comma_separated)]
 
     @model_validator(mode="after")
-    def _whole_or_none(self) -> SignOnSettings:
+    def _validate_issuer(self) -> SignOnSettings:
         if self.issuer and not is_secure_url(self.issuer):
             raise ValueError(f"issuer {self.issuer} must start with https:// unless on loopback")
         if bool(self.issuer) != bool(self.client_id):
@@ -143,7 +143,7 @@ class SignOnSettings(_Group):
         return self
 
 
-class RaySettings(_Group):
+class RaySettings(_SettingsGroup):
     """Settings for the Ray cluster that ``tondo up`` starts."""
 
     port: Port
@@ -152,7 +152,7 @@ class RaySettings(_Group):
     object_store_bytes: Annotated[int, Field(ge=80_000_000)]
 
 
-class PortSettings(_Group):
+class PortSettings(_SettingsGroup):
     """The port setting for a Ray service."""
 
     port: Port
@@ -165,7 +165,7 @@ class MetricsSettings(PortSettings):
     grafana_url: _HttpUrl
 
 
-class ServingSettings(_Group):
+class ServingSettings(_SettingsGroup):
     """Settings for predictor replicas, prediction logging and HAProxy."""
 
     replicas: Annotated[int, Field(ge=1)] | Literal["auto"]
@@ -199,7 +199,7 @@ class ServingSettings(_Group):
         return max(self.redundant_replicas, self.max_replicas)
 
     @model_validator(mode="after")
-    def _room_for_every_replica(self) -> ServingSettings:
+    def _validate_port_range(self) -> ServingSettings:
         required_ports = self.replica_limit * len(self.places)
         if self.last_replica_port - self.first_replica_port < required_ports - 1:
             raise ValueError(
@@ -209,14 +209,14 @@ class ServingSettings(_Group):
         return self
 
 
-class StateSettings(_Group):
+class StateSettings(_SettingsGroup):
     """The database for resources, model versions and tables. Defaults to files in the home."""
 
     url: Annotated[str, Field(pattern=r"^(postgresql://.*)?$")]
     password_file: _AbsolutePath
 
     @model_validator(mode="after")
-    def _no_password_in_the_open(self) -> StateSettings:
+    def _reject_inline_password(self) -> StateSettings:
         if _has_password(self.url):
             raise ValueError("url contains a password: put it in password_file")
         return self
@@ -234,7 +234,7 @@ class StateSettings(_Group):
         return f"postgresql+psycopg://{address}"
 
 
-class StorageSettings(_Group):
+class StorageSettings(_SettingsGroup):
     """Object storage for tables and model packages. Defaults to folders in the home.
 
     ``cache_bytes`` limits the size of each node's local cache.
@@ -244,7 +244,7 @@ class StorageSettings(_Group):
     cache_bytes: Annotated[int, Field(ge=0)]
 
 
-class ControlSettings(_Group):
+class ControlSettings(_SettingsGroup):
     """The control loop's interval and timeouts."""
 
     interval_s: Seconds
@@ -252,7 +252,7 @@ class ControlSettings(_Group):
     staging_timeout_s: Seconds
 
 
-class AlertSettings(_Group):
+class AlertSettings(_SettingsGroup):
     """Alert receivers. The webhook signing secret is stored in a separate file."""
 
     webhook_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
@@ -265,14 +265,14 @@ class AlertSettings(_Group):
         return bool(self.webhook_url or self.receivers_file)
 
 
-class TraceSettings(_Group):
+class TraceSettings(_SettingsGroup):
     """Settings for OpenTelemetry tracing: the collector URL and the sampling rate."""
 
     url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
     rate: Annotated[float, Field(ge=0, le=1)]
 
 
-class StreamSettings(_Group):
+class StreamSettings(_SettingsGroup):
     """Settings for stream workers and the event log backend."""
 
     flush_s: Seconds
@@ -300,7 +300,7 @@ class StreamSettings(_Group):
     redis_must_fsync: bool
 
 
-class LakeSettings(_Group):
+class LakeSettings(_SettingsGroup):
     """The lake's ingestion limits, history retention and external catalog."""
 
     future_tolerance_s: Annotated[int, Field(ge=0)]
@@ -313,7 +313,7 @@ class LakeSettings(_Group):
     outside: str
 
 
-class OnlineSettings(_Group):
+class OnlineSettings(_SettingsGroup):
     """Settings for the online store and its caches."""
 
     cache_s: Annotated[float, Field(ge=0, allow_inf_nan=False)]
@@ -339,17 +339,17 @@ class OnlineSettings(_Group):
     cassandra_ca_file: _AbsolutePath
 
     @model_validator(mode="after")
-    def _no_password_in_the_open(self) -> OnlineSettings:
+    def _reject_inline_password(self) -> OnlineSettings:
         for name in ("redis", "cache_redis"):
             if _has_password(getattr(self, f"{name}_url")):
                 raise ValueError(f"{name}_url contains a password: put it in {name}_password_file")
         return self
 
 
-class TrainingSettings(_Group):
+class TrainingSettings(_SettingsGroup):
     """Settings for training runs. Prices can be in any currency; 0 means unknown."""
 
-    sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_switch)]
+    sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_bool_to_on_off)]
     variables: Annotated[str, BeforeValidator(_comma_separated)]
     max_loss: Annotated[float, Field(ge=0)]
     cache_bytes: Annotated[int, Field(ge=0)]
@@ -357,7 +357,7 @@ class TrainingSettings(_Group):
     gpu_hour_price: Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
-class ModelSettings(_Group):
+class ModelSettings(_SettingsGroup):
     """Settings for model imports. ``trusted_keys`` lists the trusted public signing keys."""
 
     trusted_keys: Annotated[
@@ -372,7 +372,7 @@ class ModelSettings(_Group):
         return tuple(key.strip() for key in self.trusted_keys.split(",") if key)
 
 
-class BenchSettings(_Group):
+class BenchSettings(_SettingsGroup):
     """Python interpreter paths for benchmark baselines that run in separate environments."""
 
     feast_python: str
@@ -381,10 +381,10 @@ class BenchSettings(_Group):
     mlserver_python: str
 
 
-class Settings(_Group):
+class Settings(_SettingsGroup):
     """All of an installation's settings. ``load_settings`` makes ``home`` an absolute path."""
 
-    home: Annotated[Path, BeforeValidator(_not_blank)]
+    home: Annotated[Path, BeforeValidator(_reject_blank)]
     http: HttpSettings
     sign_on: SignOnSettings
     state: StateSettings
@@ -410,14 +410,14 @@ class Settings(_Group):
         return 1 if is_on_demand else self.serving.redundant_replicas
 
     @model_validator(mode="after")
-    def _all_or_nothing_shared(self) -> Settings:
+    def _validate_remote_storage(self) -> Settings:
         """Checks that table files and their catalog are either both local or both remote."""
         if bool(self.state.url) != bool(self.storage.url):
             raise ValueError("state.url and storage.url must be set together")
         return self
 
     @model_validator(mode="after")
-    def _ports_of_their_own(self) -> Settings:
+    def _require_unique_ports(self) -> Settings:
         keys_by_port: dict[int, str] = {}
         serving = self.serving
         ports = {
@@ -465,11 +465,11 @@ def load_settings(
     """
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
-    overrides = _read(Path(file)) if file else {}
+    overrides = _read_settings_file(Path(file)) if file else {}
     data = _merge(_defaults(), overrides, str(file))
-    settings = validate_settings(_with_environment(data, environ))
+    settings = validate_settings(_apply_environment(data, environ))
     if file:
-        _warn_of_misread(overrides, settings, str(file))
+        _warn_about_coerced_values(overrides, settings, str(file))
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
     except RuntimeError as error:
@@ -478,8 +478,8 @@ def load_settings(
     return settings.model_copy(update={"home": Path(os.path.abspath(home))})
 
 
-def _warn_of_misread(overrides: Mapping[str, Any], settings: Settings, file: str) -> None:
-    for path, value, parsed in misread_values(overrides, settings.model_dump(mode="json")):
+def _warn_about_coerced_values(overrides: Mapping[str, Any], settings: Settings, file: str) -> None:
+    for path, value, parsed in find_suspicious_values(overrides, settings.model_dump(mode="json")):
         key = ".".join(map(str, path))
         if value is not None:
             _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), parsed)
@@ -533,8 +533,8 @@ def reload_settings(
     Returns the new settings, the keys that were applied, and the keys that need a full shutdown.
     """
     before = running.model_dump(mode="json")
-    data = _merge(before, _read(file), str(file)) if file else before
-    data = _with_environment(data, os.environ if environ is None else environ)
+    data = _merge(before, _read_settings_file(file), str(file)) if file else before
+    data = _apply_environment(data, os.environ if environ is None else environ)
     desired = validate_settings({**data, "home": before["home"], "bench": before["bench"]})
     applied, deferred = list[str](), list[str]()
     for group, values in desired.model_dump(mode="json", exclude={"home", "bench"}).items():
@@ -550,14 +550,14 @@ def format_overrides(settings: Settings) -> str:
     """Formats the non-default settings, reducing URLs to their host to avoid leaking secrets."""
     defaults, current = _defaults(), settings.model_dump(mode="json", exclude={"home", "bench"})
     return ", ".join(
-        f"{group}.{name}={_host(str(value))}"
+        f"{group}.{name}={_redact_url(str(value))}"
         for group, values in current.items()
         for name, value in values.items()
         if value != defaults[group][name]
     )
 
 
-def _host(text: str) -> str:
+def _redact_url(text: str) -> str:
     scheme, separator, rest = text.partition("://")
     return f"{scheme}{separator}{rest.rpartition('@')[2].partition('/')[0]}" if separator else text
 
@@ -567,7 +567,7 @@ def variables() -> dict[str, str]:
     names = {f"{PREFIX}HOME": "home"}
     for group, field in Settings.model_fields.items():
         kind = field.annotation
-        if isinstance(kind, type) and issubclass(kind, _Group):
+        if isinstance(kind, type) and issubclass(kind, _SettingsGroup):
             names |= {f"{PREFIX}{group}_{n}".upper(): f"{group}.{n}" for n in kind.model_fields}
     return names
 
@@ -575,10 +575,10 @@ def variables() -> dict[str, str]:
 @cache
 def _defaults() -> dict[str, Any]:
     """Returns the default settings, read once per process."""
-    return _read(_DEFAULTS)
+    return _read_settings_file(_DEFAULTS)
 
 
-def _read(path: Path) -> dict[str, Any]:
+def _read_settings_file(path: Path) -> dict[str, Any]:
     try:
         data = read_yaml_text(path.read_text())
     except OSError as error:
@@ -616,7 +616,7 @@ def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> d
     return merged
 
 
-def _with_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
+def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
     keys = variables()
     merged = copy.deepcopy(data)
     for name in sorted(n for n in environ if n.startswith(PREFIX) and n not in _NOT_SETTINGS):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 
 from tondo.app.catalog.chains import prediction_log_projects
-from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, without_prefix
+from tondo.app.catalog.namespaces import candidate_names, prefix_for, prefix_of, without_prefix
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
@@ -31,18 +31,20 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     before, after = _TableOwners(platform), _TableOwners(platform, resources)
     for resource in resources:
         table, project = _table_of(resource), resource.project
-        if not table or not project or project in before.of_sources(table):
+        if not table or not project or project in before.source_owners(table):
             continue
         if before.table_of_source.get(resource.name) == table:  # its project was renamed
             continue
-        batch_owners = set() if before.of_sources(table) else before.of_batches(table)
-        if _excludes(after.of_derived(table) | batch_owners, project):
+        batch_owners = set() if before.source_owners(table) else before.batch_owners(table)
+        if _is_owned_by_others(after.derived_owners(table) | batch_owners, project):
             raise Conflict(
                 f"{resource.address}: the table {table} belongs to another project",
                 "Set the source's table= to a different name.",
             )
         dead_letters = f"{table}{DEAD_LETTERS}"
-        if not before.of_sources(table) and _excludes(after.of_rows(dead_letters), project):
+        if not before.source_owners(table) and _is_owned_by_others(
+            after.direct_owners(dead_letters), project
+        ):
             raise Conflict(
                 f"{resource.address}: its dead letters would go to {dead_letters}, "
                 "which belongs to another project",
@@ -51,7 +53,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
     for table in after.log_like_tables() if new_logs else ():
         project = new_logs.get(family_table(table), "")
-        if project and _excludes(after.of_rows(table), project):
+        if project and _is_owned_by_others(after.direct_owners(table), project):
             raise Conflict(
                 f"a new model would log its predictions to {table}, which belongs to another "
                 "project",
@@ -66,9 +68,11 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
     """
     owners = _TableOwners(platform)
     table = owners.batch_table(project, name) or next(
-        each for each in candidates(project, name) if not _excludes(owners.of_any(each), project)
+        each
+        for each in candidate_names(project, name)
+        if not _is_owned_by_others(owners.all_owners(each), project)
     )
-    if owners.of_derived(table):
+    if owners.derived_owners(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
         hint = "Choose a new table, or the table of one of this project's sources."
         raise Conflict(f"{table} is reserved for {content}", hint)
@@ -82,7 +86,7 @@ def batch_table(platform: Platform, project: str, name: str) -> str | None:
     )
 
 
-def _excludes(owners: set[str], project: str) -> bool:
+def _is_owned_by_others(owners: set[str], project: str) -> bool:
     return bool(owners and project) and project not in owners
 
 
@@ -113,37 +117,37 @@ class _TableOwners:
             for name, project in prediction_log_projects(resources).items()
         }
 
-    def of_sources(self, table: str) -> set[str]:
+    def source_owners(self, table: str) -> set[str]:
         """Returns the projects whose sources use the table, falling back to its previous owner."""
         return (self._current.get(table) or {self._former.get(table, "")}) & self._projects
 
-    def of_batches(self, table: str) -> set[str]:
+    def batch_owners(self, table: str) -> set[str]:
         """Returns the project that wrote batch predictions to the table, if any, as a set."""
         if table not in self._tables:
             return set()
         summary = self._platform.lake().describe(table).summary
         return {summary.get(TABLE_PROJECT, "")} & self._projects
 
-    def of_rows(self, table: str) -> set[str]:
+    def direct_owners(self, table: str) -> set[str]:
         """Returns the projects that use the table for a source or for batch predictions."""
-        return self.of_sources(table) or self.of_batches(table)
+        return self.source_owners(table) or self.batch_owners(table)
 
-    def of_any(self, table: str) -> set[str]:
+    def all_owners(self, table: str) -> set[str]:
         """Returns the projects that own the table or, failing that, its name prefix."""
-        return self.of_derived(table) or self.of_rows(table) or self.of_prefix(table)
+        return self.derived_owners(table) or self.direct_owners(table) or self.prefix_owners(table)
 
     def batch_table(self, project: str, name: str) -> str | None:
         """Resolves a project-relative table name to its stored name, or returns None."""
         tables = (each for each in self._tables if name in (each, without_prefix(project, each)))
-        return next((t for t in sorted(tables, key=len) if project in self.of_rows(t)), None)
+        return next((t for t in sorted(tables, key=len) if project in self.direct_owners(t)), None)
 
-    def of_derived(self, table: str) -> set[str]:
+    def derived_owners(self, table: str) -> set[str]:
         """Returns the projects that use the table for dead letters or a prediction log."""
         if table.endswith(DEAD_LETTERS):
-            return self.of_sources(table.removesuffix(DEAD_LETTERS))
+            return self.source_owners(table.removesuffix(DEAD_LETTERS))
         return {self.logs.get(family_table(table), "")} & self._projects
 
-    def of_prefix(self, table: str) -> set[str]:
+    def prefix_owners(self, table: str) -> set[str]:
         """Returns the projects whose prefix matches the table's name."""
         return {each for each in self._projects if prefix_for(each) == prefix_of(table)}
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Length, length_text
+from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, has_notes
+from tondo.app.client.display import Listing, as_result, in_cli_command
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
 
@@ -32,7 +32,7 @@ class KeyMethods(OperationClient):
         role: str = "",
         projects: Iterable[str] = (),
         only: Iterable[str] = (),
-        length: Length | None = None,
+        length: DurationLike | None = None,
     ) -> str:
         """Creates an API key and returns its secret, which cannot be retrieved later.
 
@@ -48,10 +48,10 @@ class KeyMethods(OperationClient):
             "role": role,
             "projects": [*projects],
             "only": [*only],
-            "for": length_text(length),
+            "for": format_duration_arg(length),
         }
         result = as_result(self._do(operations.create_key, request=request))
-        for remark in result.get("remarks", ()) if has_notes.get() else ():
+        for remark in result.get("remarks", ()) if in_cli_command.get() else ():
             note(f"warning: {remark}")  # printed here, since only the key is returned
         return result["key"]
 

@@ -60,7 +60,7 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
         with platform.catalog() as catalog:
             owners.check_patterns(catalog, project, only)
         only, projects = (only, [project]) if role else (only or [*owners.DEFAULT_PATTERNS], [])
-    remarks = _unknown_projects(platform, who, {*projects, project} - {""})
+    remarks = _unknown_project_warnings(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)
     result: CreatedApiKey = {"name": request.name, "key": key}
     if remarks:
@@ -68,7 +68,7 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     return result
 
 
-def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
+def _unknown_project_warnings(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
     """Returns a warning for each project that does not exist.
 
     This is not an error, because scripts may create a key before creating its project.

@@ -71,14 +71,14 @@ class Promotion(BaseModel):
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
 def list_models(platform: Platform) -> list[LlmModel]:
     """Lists the gateway's models with their targets and policies."""
-    from tondo.app.llm.service.assembly import describe, load_config
+    from tondo.app.llm.service.assembly import describe_models, load_config
 
-    return describe(load_config(LlmHome.of(platform).config))
+    return describe_models(load_config(LlmHome.of(platform).config))
 
 
 @operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
 def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[LlmAccount]:
-    """Lists each account's spending and limit.
+    """Lists each account's spend and limit.
 
     Set ``unlimited`` to include accounts whose limit is null. Members see the accounts of their
     projects and of those projects' users and keys.
@@ -107,7 +107,7 @@ def costs(
 @operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
 def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
     """Lists gateway API keys, without their secrets. Owners see their projects' keys."""
-    entries = _keys(platform).entries()
+    entries = _key_file(platform).entries()
     return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", EVERYWHERE))]
 
 
@@ -115,7 +115,7 @@ def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
 def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     """Creates a gateway API key. Its secret is returned only once."""
     expires = platform.clock.now() + request.days * DAY if request.days else 0
-    secret = _keys(platform).create(
+    secret = _key_file(platform).create(
         request.name,
         project=request.project,
         user=request.user,
@@ -132,7 +132,7 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
 @operation("DELETE", "/llm/keys/{key}", Role.OPERATOR, noted="LlmKey")
 def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
     """Revokes a gateway API key. The gateway rejects the key within a second."""
-    _keys(platform).revoke(key)
+    _key_file(platform).revoke(key)
     return {"revoked": key}
 
 
@@ -230,5 +230,5 @@ def _reraise_as(error_type: type[TondoError]) -> Iterator[None]:
         raise error_type(error.what, error.hint) from None
 
 
-def _keys(platform: Platform) -> LlmKeyFile:
+def _key_file(platform: Platform) -> LlmKeyFile:
     return LlmKeyFile(LlmHome.of(platform).keys)

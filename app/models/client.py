@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app.client.arguments import (
-    Length,
-    Moment,
+    DurationLike,
+    TimestampLike,
     Written,
-    length_text,
+    format_duration_arg,
+    format_time_arg,
     nest_format_options,
-    time_text,
 )
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
@@ -192,7 +192,7 @@ class ModelMethods(OperationClient):
         file: str | Path,
         *,
         project: str | Path | None = None,
-        learned_until: Moment | None = None,
+        learned_until: TimestampLike | None = None,
         trust: Iterable[str] = (),
         promote: bool = False,
         fill: str = "",
@@ -219,7 +219,7 @@ class ModelMethods(OperationClient):
         """
         _check_is_path(file)
         request: dict[str, Any] = {"promote": promote, "fill": str(fill), "trust": [*trust]}
-        request["learnedUntil"] = time_text(learned_until)
+        request["learnedUntil"] = format_time_arg(learned_until)
         if positive_class != "":  # older servers reject these fields
             request["positiveClass"] = str(positive_class)
         if not hasattr(classes, "__iter__"):
@@ -241,7 +241,7 @@ class ModelMethods(OperationClient):
         return as_result(self._work(operations.export, "export", out=out, reference=reference))
 
     def prune_models(
-        self, *, keep: int = 10, older_than: Length = "90d", dry_run: bool = False
+        self, *, keep: int = 10, older_than: DurationLike = "90d", dry_run: bool = False
     ) -> ModelPruningResult:
         """Deletes the packages of old, unused versions, but retains their metadata.
 
@@ -250,7 +250,7 @@ class ModelMethods(OperationClient):
             older_than: The minimum age of a version to prune.
             dry_run: Only report what would be deleted.
         """
-        params = {"keep": keep, "olderThan": length_text(older_than), "dryRun": dry_run}
+        params = {"keep": keep, "olderThan": format_duration_arg(older_than), "dryRun": dry_run}
         return as_result(self._do(operations.prune_models, request=params))
 
 

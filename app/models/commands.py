@@ -10,15 +10,15 @@ import typer
 
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import NotFound, TondoError, usage
-from tondo.app.runs.commands.training import left_out_text, train_text
+from tondo.app.runs.commands.training import format_omitted_features, train_text
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
     align_columns,
     as_yaml,
-    cell,
     confirm,
+    format_cell,
     format_count,
     format_short_time,
     note,
@@ -123,18 +123,18 @@ def health(
         models = current_client().model_health(family)
     if family and output is Output.table:
         say(f"{models[0]['model']}: {models[0]['health']:.0%}")
-        show_list(models[0]["findings"], _FINDINGS, output, none=_NO_MODELS)
+        show_list(models[0]["findings"], _FINDING_COLUMNS, output, none=_NO_MODELS)
     else:
-        show_list(models, _HEALTH, output, none=_NO_MODELS)
+        show_list(models, _HEALTH_COLUMNS, output, none=_NO_MODELS)
 
 
-_FINDINGS: Columns[ModelHealthFinding] = {
+_FINDING_COLUMNS: Columns[ModelHealthFinding] = {
     "ABOUT": lambda row: row["about"],
     "GOOD": lambda row: "yes" if row["good"] else "NO",
     "": lambda row: row["what"],
     "TO DO": lambda row: "" if row["good"] else row["hint"],
 }
-_HEALTH: Columns[ModelHealth] = {
+_HEALTH_COLUMNS: Columns[ModelHealth] = {
     "MODEL": lambda row: row["model"],
     "HEALTH": lambda row: f"{row['health']:.0%}",
     "LACKS": lambda row: ", ".join(each["about"] for each in row["findings"] if not each["good"]),
@@ -173,7 +173,7 @@ def show(reference: Reference, output: OutputOption = Output.table) -> None:
     """
     with usage():
         data = current_client().model(reference)
-    show_one(data, output, lambda: _show_text(data))
+    show_one(data, output, lambda: _format_details(data))
 
 
 @app.command()
@@ -224,14 +224,14 @@ def compare(
     else:
         primary = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
         primary |= {"low": result["low"], "high": result["high"]}
-        columns = {**columns, "95 %": _interval}
+        columns = {**columns, "95 %": _format_interval}
         if not result["low"] <= (primary["difference"] or 0) <= result["high"]:
             note("The metrics come from different test sets. Only the interval uses a shared one.")
         note(_difference_text(result))
     show_list(rows, columns, output, none="Neither version has any metrics.")
 
 
-def _interval(row: ComparedModelMetric) -> str:
+def _format_interval(row: ComparedModelMetric) -> str:
     return f"{row['low']:+.4f} to {row['high']:+.4f}" if "low" in row else ""
 
 
@@ -257,18 +257,18 @@ def history(
         rows = current_client().aliases(family, timestamp)
     if at:
         aliases = [row for row in rows if "version" in row]
-        show_list(aliases, _ALIASES, output, none="No alias was set at that time.")
+        show_list(aliases, _ALIAS_COLUMNS, output, none="No alias was set at that time.")
     else:
         moves = [row for row in rows if "to" in row]
-        show_list(moves, _MOVES, output, none="No alias changes found.")
+        show_list(moves, _MOVE_COLUMNS, output, none="No alias changes found.")
 
 
-_ALIASES: Columns[AliasAtTime] = {
+_ALIAS_COLUMNS: Columns[AliasAtTime] = {
     "AT": lambda row: format_short_time(row["at"]),
     "ALIAS": lambda row: row["alias"],
     "VERSION": lambda row: row["version"],
 }
-_MOVES: Columns[ListedAliasMove] = {
+_MOVE_COLUMNS: Columns[ListedAliasMove] = {
     "AT": lambda row: format_short_time(row["at"]),
     "ALIAS": lambda row: row["alias"],
     "TO": lambda row: row["to"],
@@ -517,7 +517,7 @@ def _variants_text(result: CompressionResult) -> str:
     cells = [
         [
             row["variant"],
-            *(cell(row[name]) for name in ("value", "loss", "columns")),
+            *(format_cell(row[name]) for name in ("value", "loss", "columns")),
             *(f"{row[name]:.1f}" for name in ("rowUs", "batchRowUs")),
             f"{row['bytes'] / 1e3:,.0f}",
         ]
@@ -541,13 +541,13 @@ _CUSTOM_FORMAT_FIELDS = (
 )
 
 
-def _show_text(data: ModelDetails) -> str:
+def _format_details(data: ModelDetails) -> str:
     """Formats a version's metadata and metrics. Long lists appear only in YAML and JSON."""
     inputs = dict(data["inputs"])
     if "features" in inputs:
         inputs["features"] = f"{len(data['inputs']['features'])} of service {data['service']}"
     if "left_out" in inputs:
-        inputs["left_out"] = left_out_text(data["inputs"]["left_out"])
+        inputs["left_out"] = format_omitted_features(data["inputs"]["left_out"])
     fields = {k: v for k, v in data.items() if k not in _CUSTOM_FORMAT_FIELDS}
     times = {
         name: format_short_time(data[name]) for name in ("createdAt", "prunedAt") if data[name]
@@ -556,11 +556,11 @@ def _show_text(data: ModelDetails) -> str:
     if data["evaluation"]:
         fields["evaluation"] = f"tondo models report {data['family']}:{data['version']}"
     if "answer" in data:
-        fields["answer"] = _answer_text(**data["answer"])
+        fields["answer"] = _format_output_type(**data["answer"])
     return "\n".join([as_yaml(fields), "", *align_columns(_metric_cells(data["metrics"]))])
 
 
-def _answer_text(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
+def _format_output_type(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
     """Formats a model's output type and its first few output names."""
     more = f" and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
     parts = f"{width} numbers" if width else ", ".join(names[:_MAX_NAMES]) + more
@@ -572,7 +572,10 @@ def _metric_cells(metrics: Sequence[ModelMetric]) -> list[list[str]]:
     keys = list(dict.fromkeys((metric["split"], metric["segment"]) for metric in metrics))
     values = {(m["split"], m["segment"], m["name"]): m["value"] for m in metrics}
     rows = [
-        [" ".join(part for part in key if part), *(cell(values.get((*key, n))) for n in names)]
+        [
+            " ".join(part for part in key if part),
+            *(format_cell(values.get((*key, n))) for n in names),
+        ]
         for key in keys
     ]
     return [["METRICS", *names], *rows]

@@ -194,7 +194,7 @@ def difference(
     platform: Platform, reference: str, other: str, advance: ProgressCallback
 ) -> ModelDifference:
     """Compares two versions' primary metric on the same rows, and tests significance."""
-    versions = _version(platform, reference), _version(platform, other)
+    versions = _resolve_version(platform, reference), _resolve_version(platform, other)
     return measure_difference(platform, *versions, advance)
 
 
@@ -246,7 +246,7 @@ def report(
         out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
         return Page(
             models.write_evaluation_page(
-                platform, _version(platform, reference), out, costs
+                platform, _resolve_version(platform, reference), out, costs
             ).read_text()
         )
 
@@ -261,7 +261,7 @@ def predict_rows(
     out: NewFile,
 ) -> BatchPredictionResult:
     """Writes batch predictions to a file, using point-in-time features."""
-    version = _version(platform, reference)
+    version = _resolve_version(platform, reference)
     return predict_in_batches(
         platform,
         version,
@@ -279,7 +279,7 @@ def predict_rows(
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
 def rebuild(platform: Platform, reference: str, advance: ProgressCallback) -> RebuiltModel:
     """Retrains a version from its recorded inputs and checks that the package is identical."""
-    return rebuild_version(platform, _version(platform, reference), advance)
+    return rebuild_version(platform, _resolve_version(platform, reference), advance)
 
 
 @operation("POST", "/models/{reference}/compression", Role.DEVELOPER)
@@ -287,7 +287,7 @@ def compress(
     platform: Platform, reference: str, request: Compression, advance: ProgressCallback
 ) -> CompressionResult:
     """Evaluates compressed variants of a version and selects the cheapest acceptable one."""
-    version = _version(platform, reference)
+    version = _resolve_version(platform, reference)
     return compress_version(platform, version, request.max_loss, request.register_it, advance)
 
 
@@ -331,6 +331,6 @@ def import_model(
     return import_file(platform, run, request.trust, advance)
 
 
-def _version(platform: Platform, reference: str) -> ModelVersion:
+def _resolve_version(platform: Platform, reference: str) -> ModelVersion:
     with platform.gallery() as gallery:
         return find_version(gallery, reference)

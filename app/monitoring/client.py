@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.arguments import Length, Moment, length_text, time_text
+from tondo.app.client.arguments import (
+    DurationLike,
+    TimestampLike,
+    format_duration_arg,
+    format_time_arg,
+)
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
@@ -25,14 +30,14 @@ class MonitoringMethods(OperationClient):
         """Compares served feature values with their offline recomputation."""
         return as_result(self._work(operations.check, f"check {service}", service=service))
 
-    def check_monitor(self, monitor: str, until: Moment | None = None) -> MonitorCheck:
+    def check_monitor(self, monitor: str, until: TimestampLike | None = None) -> MonitorCheck:
         """Checks for drift by comparing recent data with the champion's training data.
 
         Args:
             monitor: The monitor's name.
             until: The end of the monitor's window. Defaults to now.
         """
-        request = {"until": time_text(until)}
+        request = {"until": format_time_arg(until)}
         title = f"monitor {monitor}"
         return as_result(
             self._work(operations.check_monitor, title, monitor=monitor, request=request)
@@ -42,10 +47,10 @@ class MonitoringMethods(OperationClient):
         self,
         family: str,
         *,
-        since: Moment | None = None,
-        until: Moment | None = None,
-        every: Length | None = None,
-        within: Length = "7d",
+        since: TimestampLike | None = None,
+        until: TimestampLike | None = None,
+        every: DurationLike | None = None,
+        within: DurationLike = "7d",
     ) -> LiveQuality:
         """Evaluates each version's logged predictions against ground truth.
 
@@ -56,8 +61,8 @@ class MonitoringMethods(OperationClient):
             every: Return one row per version and interval of this length, such as ``1d``.
             within: The maximum delay between a prediction and its outcome.
         """
-        request = {"from": time_text(since), "until": time_text(until)}
-        request |= {"every": length_text(every), "within": length_text(within)}
+        request = {"from": format_time_arg(since), "until": format_time_arg(until)}
+        request |= {"every": format_duration_arg(every), "within": format_duration_arg(within)}
         title = f"quality {family}"
         return as_result(self._work(operations.quality, title, family=family, request=request))
 

@@ -96,7 +96,7 @@ def quality(
         "FROM": lambda row: format_short_time(row["from"]),
         "PREDICTIONS": lambda row: row["predictions"],
         "LABELLED": lambda row: row["labelled"],
-        **{name.upper(): _metric(name) for name in names},
+        **{name.upper(): _metric_getter(name) for name in names},
     }
     metric = scores["metric"]
     if any(metric in row["expected"] for row in scores["versions"]):
@@ -110,7 +110,7 @@ def quality(
         show_one(scores, output, str)
 
 
-def _metric(name: str) -> Callable[[VersionQuality], float | None]:
+def _metric_getter(name: str) -> Callable[[VersionQuality], float | None]:
     return lambda row: row["metrics"].get(name)
 
 
@@ -120,7 +120,9 @@ def _format_check(data: MonitorCheck) -> str:
     header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
     rules = [f"Rule/{n}: {rule['decision']}: {rule['why']}" for n, rule in data["rules"].items()]
     rules += [f"started {data['run']}"] if data.get("run") else []
-    table = align_columns([header, *map(_cells, data["columns"])]) if data["columns"] else []
+    table = (
+        align_columns([header, *map(_format_column, data["columns"])]) if data["columns"] else []
+    )
     return "\n".join([data["text"], *table, *freshness, *rules])
 
 
@@ -130,7 +132,7 @@ def _format_freshness(source: SourceFreshness) -> str:
     return f"{source['source']}: newest event arrived at {format_short_time(source['newest'])}"
 
 
-def _cells(column: ColumnDrift) -> list[str]:
+def _format_column(column: ColumnDrift) -> list[str]:
     # The threshold of a column without values is infinite, which JSON stores as null.
     has_psi = column["psiThreshold"] not in (None, float("inf"))
     return [

@@ -13,7 +13,7 @@ from tondo.app.monitoring.results.drift import MonitorCheck
 from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
 from tondo.app.monitoring.results.served import ConsistencyCheck
 from tondo.app.monitoring.service import acting, served_check
-from tondo.app.monitoring.service.live_quality import Period, live_quality
+from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_visible
@@ -51,7 +51,7 @@ def quality(
     """Evaluates each version's logged predictions against ground truth."""
     with usage():
         start, end = (parse_time(t) if t else None for t in (request.since, request.until))
-        period = Period(start, end, read_duration(request.every) if request.every else 0)
+        period = EvaluationPeriod(start, end, read_duration(request.every) if request.every else 0)
         within = read_duration(request.within)
     return live_quality(platform, family, period, within, advance)
 

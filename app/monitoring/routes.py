@@ -12,7 +12,7 @@ from tondo.app.monitoring.results.drift import RecordedDriftCheck
 from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.latest_answers import latest_answers
-from tondo.app.monitoring.service.served_check import record_of
+from tondo.app.monitoring.service.served_check import get_prediction_record
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import visible_families
 
@@ -34,7 +34,7 @@ def prediction_record(
 ) -> PredictionRecord:
     """Returns the model version and feature values that served this ``request_id``."""
     is_visible = visible_families(platform, who)
-    return record_of(platform, request, has_recomputed=recompute, is_visible=is_visible)
+    return get_prediction_record(platform, request, has_recomputed=recompute, is_visible=is_visible)
 
 
 @routes.add("GET", "/families/{family}/predictions", Role.VIEWER)

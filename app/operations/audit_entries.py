@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import STORED
 from tondo.app.catalog.run_status import CANCELLED
 from tondo.app.errors import TondoError
@@ -45,10 +45,10 @@ def subject_of(
         return kind, next(iter(path.values()), name or (area if kind == PLATFORM else "all"))
     with suppress(TondoError):  # the call itself reports an invalid name
         if "kind" in path:
-            return kind_of(path["kind"]), path["name"]
+            return parse_kind(path["kind"]), path["name"]
         if address := getattr(body, "resource", ""):
             kind, _, name = address.partition("/")
-            return kind_of(kind), platform.called(kind_of(kind), name)
+            return parse_kind(kind), platform.called(parse_kind(kind), name)
         if family := getattr(body, "family", ""):
             return "", platform.called("ModelFamily", family)
     if "alias" in path:

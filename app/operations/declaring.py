@@ -22,7 +22,7 @@ from urllib.parse import quote
 from pydantic import BaseModel, Field, ValidationError
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
 from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, outcome_of
@@ -203,7 +203,7 @@ class Operation(Generic[P, R]):
                 yield
         except BaseException as error:
             if self.changes:
-                record_failure(platform, error, *self._entry(platform, who, arguments))
+                record_failure(platform, error, *self._audit_entry(platform, who, arguments))
             else:
                 self._record_refusal(platform, arguments, error)
             raise
@@ -213,16 +213,16 @@ class Operation(Generic[P, R]):
         if not self.is_always_recorded:
             with self.audit_errors(platform, who, arguments):
                 return function(**arguments)
-        entry = self._entry(platform, who, arguments)
+        entry = self._audit_entry(platform, who, arguments)
         with audit_attempt(platform, *entry) as attempt, self._hide_missing(who):
             result = function(**arguments)
-            attempt.outcome, attempt.reason = call_outcome(self.name, _body(arguments), result)
+            attempt.outcome, attempt.reason = call_outcome(self.name, _find_body(arguments), result)
         return result
 
     def _hide_missing(self, who: Identity) -> AbstractContextManager[None]:
         """Treats NotFound as a denial if the operation does its own access checks."""
         is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
-        return nullcontext() if is_checked else _hidden_from(who)
+        return nullcontext() if is_checked else _treat_missing_as_hidden(who)
 
     def _record_refusal(
         self, platform: Platform, arguments: Mapping[str, Any], error: BaseException
@@ -233,11 +233,11 @@ class Operation(Generic[P, R]):
             details = f"{method}: {status_of(error)[1]}"
             record_failure(platform, error, ACCESS, path, "refuse", details)
 
-    def _entry(
+    def _audit_entry(
         self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
     ) -> tuple[str, str, str, str]:
         """Returns a call's kind, name, action and details for the audit log."""
-        body, path = _body(arguments), self._path_params(arguments)
+        body, path = _find_body(arguments), self._path_params(arguments)
         kind, name = subject_of(scope_to_caller(platform, who), self.path, path, body, self.noted)
         via = f"via {interface.get()}" if interface.get() else ""
         details = ", ".join(filter(None, (summarize_request(body), via)))
@@ -250,12 +250,12 @@ class Operation(Generic[P, R]):
 AnyOperation = Operation[..., Any]
 
 
-def _body(arguments: Mapping[str, Any]) -> BaseModel | None:
+def _find_body(arguments: Mapping[str, Any]) -> BaseModel | None:
     return next((each for each in arguments.values() if isinstance(each, BaseModel)), None)
 
 
 @contextmanager
-def _hidden_from(who: Identity) -> Iterator[None]:
+def _treat_missing_as_hidden(who: Identity) -> Iterator[None]:
     """Converts NotFound to Hidden, unless the caller can access all projects.
 
     Missing and hidden resources are treated alike, so the audit log doesn't reveal which exist.
@@ -290,16 +290,16 @@ def check_caller(
 
     Raises Forbidden and NotFound.
     """
-    with _hidden_from(who):
+    with _treat_missing_as_hidden(who):
         names = {**path, **resolve_path_names(scope_to_caller(platform, who), path)}
     if "run" in names:
         check_run_recorded(platform, who, names["run"])
     if SUBJECTS.keys() & names.keys():
-        with _hidden_from(who):
+        with _treat_missing_as_hidden(who):
             projects = require_visible(who, platform, names)
         for project in projects:
             if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
-                role = role_for(kind_of(names["kind"]))  # report the role actually required
+                role = role_for(parse_kind(names["kind"]))  # report the role actually required
             require_role(who, role, project)
     elif scope is Scope.EVERYWHERE:
         require_role(who, role, EVERYWHERE)

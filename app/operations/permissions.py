@@ -18,7 +18,7 @@ from tondo.serving.errors import Forbidden
 
 Row = TypeVar("Row")
 ANY_PROJECT = "any project"
-_CHECK_NAME = "Check the name, and that you have access to its project."
+_NOT_FOUND_HINT = "Check the name, and that you have access to its project."
 _SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
 
 
@@ -29,7 +29,7 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
     if project == EVERYWHERE or role is Role.OPERATOR:
         raise forbidden(identity, role, "all projects")
     if not identity.may(Role.VIEWER, project):
-        raise no_access(identity, role)
+        raise no_access_error(identity, role)
     current_role = identity.role_in(project)
     assert current_role is not None
     message = (
@@ -53,7 +53,7 @@ def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
     return Forbidden(message, "Ask an operator to do this.")
 
 
-def no_access(identity: Identity, role: Role) -> Forbidden:
+def no_access_error(identity: Identity, role: Role) -> Forbidden:
     """Builds the error for a project hidden from the caller, without revealing its name."""
     message = "this refers to a project that you don't have access to"
     return Forbidden(message, _access_hint(identity, role))
@@ -70,7 +70,7 @@ def not_found(noun: str, name: str) -> NotFound:
 
     ``name`` must be what the caller sent, since a stored name can reveal its project.
     """
-    return NotFound(f'{noun} "{name}" not found'.lstrip(), _CHECK_NAME)
+    return NotFound(f'{noun} "{name}" not found'.lstrip(), _NOT_FOUND_HINT)
 
 
 @contextmanager

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cache
 
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.audit_log.record import MLFLOW
@@ -24,7 +24,7 @@ def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
 def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
     """Returns the kind and name of the resource in a path, for error messages."""
     if "kind" in path:
-        return kind_of(path["kind"]), path["name"]
+        return parse_kind(path["kind"]), path["name"]
     arguments = [name for name in path if name in SUBJECTS]
     nouns = (_NOUNS.get(name, name.capitalize()) for name in arguments)
     return next(nouns, ""), '" or "'.join(dict.fromkeys(path[name] for name in arguments))
@@ -74,10 +74,10 @@ def _find_project(platform: Platform, resource: Resource) -> str:
 
 
 def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
-    return lambda platform, path: _resource(platform, kind, path[argument])
+    return lambda platform, path: _project_of_resource(platform, kind, path[argument])
 
 
-def _resource(platform: Platform, kind: str, name: str) -> str:
+def _project_of_resource(platform: Platform, kind: str, name: str) -> str:
     """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
         stored, events = catalog.find(kind, name), catalog.events(kind, name)
@@ -90,11 +90,11 @@ def _resource(platform: Platform, kind: str, name: str) -> str:
     return _find_project(platform, resource)
 
 
-def _view(platform: Platform, name: str) -> str:
+def _project_of_view(platform: Platform, name: str) -> str:
     """Returns the project of a feature view or request view, which share a namespace."""
     with platform.catalog() as catalog:
         is_feature_view = catalog.find("RequestView", name) is None
-    return _resource(platform, "FeatureView" if is_feature_view else "RequestView", name)
+    return _project_of_resource(platform, "FeatureView" if is_feature_view else "RequestView", name)
 
 
 def _family_lookup(argument: str) -> ProjectLookup:
@@ -104,7 +104,7 @@ def _family_lookup(argument: str) -> ProjectLookup:
 
 def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
     """Resolves the resource names in a path to their stored names."""
-    kinds = _KINDS if "kind" not in path else {**_KINDS, "name": kind_of(path["kind"])}
+    kinds = _KINDS if "kind" not in path else {**_KINDS, "name": parse_kind(path["kind"])}
     path_kinds = {name: kind for name, kind in kinds.items() if name in path}
     return {
         name: platform.called(kind, path[name].replace(SLASH, "/"))
@@ -133,7 +133,9 @@ SUBJECTS: Mapping[str, ProjectLookup] = {
     "experiment": _resource_lookup("Experiment", "experiment"),
     "family": _family_lookup("family"),
     "monitor": _resource_lookup("Monitor", "monitor"),
-    "name": lambda platform, path: _resource(platform, kind_of(path["kind"]), path["name"]),
+    "name": lambda platform, path: _project_of_resource(
+        platform, parse_kind(path["kind"]), path["name"]
+    ),
     "other": _family_lookup("other"),
     "reference": _family_lookup("reference"),
     "run": lambda platform, path: _find_project(
@@ -142,6 +144,6 @@ SUBJECTS: Mapping[str, ProjectLookup] = {
     "schedule": _resource_lookup("Schedule", "schedule"),
     "service": _resource_lookup("FeatureService", "service"),
     "source": _resource_lookup("Source", "source"),
-    "view": lambda platform, path: _view(platform, path["view"]),
+    "view": lambda platform, path: _project_of_view(platform, path["view"]),
 }
 """The project lookup function for each path parameter that names a resource."""

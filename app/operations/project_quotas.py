@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
 from tondo.app.access.roles import EVERYWHERE, Identity
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
 
 
-def limited_projects(who: Identity, resource: Resource) -> frozenset[str]:
+def projects_under_quota(who: Identity, resource: Resource) -> frozenset[str]:
     """Returns the caller's projects that a quota applies to; empty for other resources."""
     if resource.kind != "Quota" or EVERYWHERE in who.roles:
         return frozenset()
@@ -22,8 +22,8 @@ def quota_projects_in_path(
     platform: Platform, who: Identity, path: Mapping[str, str]
 ) -> frozenset[str]:
     """Returns the caller's projects that the quota in an API path applies to."""
-    if "name" not in path or kind_of(path["kind"]) != "Quota":
+    if "name" not in path or parse_kind(path["kind"]) != "Quota":
         return frozenset()
     with platform.catalog() as catalog:
         stored = catalog.find("Quota", path["name"])
-    return frozenset() if stored is None else limited_projects(who, stored.resource)
+    return frozenset() if stored is None else projects_under_quota(who, stored.resource)

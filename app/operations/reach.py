@@ -61,10 +61,14 @@ class ChangePermissions:
             yield from self._deployment_roles(DeploymentSpec.model_validate(resource.spec))
         elif resource.kind == "Chain":
             for part in resource.spec["parts"]:
-                yield from ((Role.VIEWER, project) for project in self._models[part["model"]])
+                yield from (
+                    (Role.VIEWER, project) for project in self._model_projects[part["model"]]
+                )
         elif resource.kind == "Experiment":
             model = ExperimentSpec.model_validate(resource.spec).model
-            yield from ((Role.OWNER, project) for project in self._models[model] or {EVERYWHERE})
+            yield from (
+                (Role.OWNER, project) for project in self._model_projects[model] or {EVERYWHERE}
+            )
             yield from ((Role.OWNER, project) for project in self._layer_projects(resource))
         elif resource.kind == "Source":
             yield from ((Role.DEVELOPER, project) for project in self._storage_projects(resource))
@@ -87,7 +91,9 @@ class ChangePermissions:
         if table.startswith(LOG_PREFIX):
             names = (table, family_table(table))
             logs = {
-                project for family, project in self._logs.items() if table_name(family) in names
+                project
+                for family, project in self._log_projects.items()
+                if table_name(family) in names
             }
             return logs or {EVERYWHERE}
         source_table = table.removesuffix(DEAD_LETTERS)
@@ -117,8 +123,8 @@ class ChangePermissions:
             yield Role.OWNER, project
 
     def _deployment_roles(self, spec: DeploymentSpec) -> Iterator[RequiredRole]:
-        yield from ((Role.OWNER, project) for project in self._models[spec.served_as])
-        yield from ((Role.VIEWER, project) for project in self._models[spec.fallback.model])
+        yield from ((Role.OWNER, project) for project in self._model_projects[spec.served_as])
+        yield from ((Role.VIEWER, project) for project in self._model_projects[spec.fallback.model])
         if spec.family in self.families and f"ModelFamily/{spec.family}" not in self._projects:
             yield Role.VIEWER, EVERYWHERE
 
@@ -128,10 +134,10 @@ class ChangePermissions:
 
     def _layer_projects(self, experiment: Resource) -> set[str]:
         """Returns the projects whose experiments compete for traffic in the same layer."""
-        return self._layers[experiment.spec.get("layer") or experiment.name]
+        return self._projects_by_layer[experiment.spec.get("layer") or experiment.name]
 
     @cached_property
-    def _layers(self) -> defaultdict[str, set[str]]:
+    def _projects_by_layer(self) -> defaultdict[str, set[str]]:
         projects = defaultdict[str, set[str]](set)
         for resource in self.resources:
             if resource.kind == "Experiment":
@@ -153,7 +159,7 @@ class ChangePermissions:
         return {storage: each.project for each in sources for storage in _storage_keys(each)}
 
     @cached_property
-    def _logs(self) -> dict[str, str]:
+    def _log_projects(self) -> dict[str, str]:
         """Maps each model family with a prediction log to its project."""
         return {
             **dict.fromkeys(self.families, EVERYWHERE),
@@ -161,7 +167,7 @@ class ChangePermissions:
         }
 
     @cached_property
-    def _models(self) -> defaultdict[str, set[str]]:
+    def _model_projects(self) -> defaultdict[str, set[str]]:
         """Maps each served model name to the projects that deploy it."""
         projects = defaultdict[str, set[str]](set)
         for resource in self.resources:

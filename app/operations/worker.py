@@ -26,7 +26,7 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import current_work
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
-from tondo.app.installation.jobs.submitters import submitter_for, variables_for
+from tondo.app.installation.jobs.submitters import submitter_for, submitter_variables
 from tondo.app.installation.jobs.work import REQUEST, OperationStore, entry_file_path
 from tondo.app.operations.declaring import (
     ROWS,
@@ -61,7 +61,7 @@ def start_operation(
         "operation": operation.name,
         "arguments": json_arguments,
         "who": asdict(who),
-        "variables": variables_for(submitter_for(platform, who, who.project)),
+        "variables": submitter_variables(submitter_for(platform, who, who.project)),
     }
     with operation.audit_errors(platform, who, arguments):
         return StartedWork(work=store.begin(who.name, platform.home.root, request))
@@ -122,11 +122,11 @@ def _run_request(
         if is_body(parameter.annotation):
             arguments[name] = validate_body(parameter.annotation, arguments[name])
     if target.is_long_running:
-        arguments["advance"] = _reporter(folder)
+        arguments["advance"] = _progress_reporter(folder)
     return target.run(replace(open_platform(), project=STORED), identity, **arguments)
 
 
-def _reporter(folder: Path) -> ProgressCallback:
+def _progress_reporter(folder: Path) -> ProgressCallback:
     """Returns a throttled callback that writes progress to ``folder``."""
     last_update = -_PROGRESS_INTERVAL_S
 

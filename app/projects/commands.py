@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
         ResourceDiff,
     )
 
-_MARKS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
+_ACTION_SYMBOLS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
 _ACTION_LABELS = {
     "create": "new",
     "meaning": "new meaning",
@@ -50,7 +50,7 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 def plan(paths: Paths, output: OutputOption = Output.table) -> None:
     """Preview the changes that tondo apply would make and their consequences."""
     planned = current_client().plan(*paths)
-    show_one(planned, output, lambda: plan_text(planned))
+    show_one(planned, output, lambda: format_plan(planned))
 
 
 def diff(paths: Paths, output: OutputOption = Output.table) -> None:
@@ -60,7 +60,7 @@ def diff(paths: Paths, output: OutputOption = Output.table) -> None:
     """
     with usage(TondoError):  # exit code 1 is reserved for differences
         changes = current_client().diff(*paths)
-    show_one(changes, output, lambda: diff_text(changes["changes"], changes["warnings"]))
+    show_one(changes, output, lambda: format_diff(changes["changes"], changes["warnings"]))
     if changes["changes"]:
         raise typer.Exit(1)
 
@@ -87,10 +87,10 @@ def apply(
         show_next()
         return
     if not yes:
-        (say if output is Output.table else note)(plan_text(change.planned))
+        (say if output is Output.table else note)(format_plan(change.planned))
         confirm("Apply this?")
     result = change.apply(planned_at)
-    show_one(result, output, lambda: plan_text(result) if yes else "applied")
+    show_one(result, output, lambda: format_plan(result) if yes else "applied")
     show_next()
 
 
@@ -116,7 +116,7 @@ def undo(
         show_one(preview, output, lambda: message)
         return
     show = say if output is Output.table else note
-    show(diff_text(preview["fields"], preview["warnings"]))
+    show(format_diff(preview["fields"], preview["warnings"]))
     if not yes:
         confirm(f"Restore generation {generation}?")
     result = current_client().undo(kind, name, generation, reason)
@@ -124,13 +124,13 @@ def undo(
     note("Update the project's files too, or the next tondo apply will overwrite this change.")
 
 
-def plan_text(planned: ChangeSet) -> str:
+def format_plan(planned: ChangeSet) -> str:
     """Formats a plan's changes, consequences, warnings and totals for the terminal."""
     lines = []
     for change in planned["changes"]:
         if change["action"] == "unchanged":
             continue
-        lines.append(f"{_heading(change)}{_format_fingerprints(change)}")
+        lines.append(f"{_format_heading(change)}{_format_fingerprints(change)}")
         lines += [f"    {consequence}" for consequence in change["consequences"]]
     counts = planned["counts"]
     totals = [f"{n} {_COUNT_LABELS[action]}" for action, n in counts.items() if n]
@@ -138,13 +138,13 @@ def plan_text(planned: ChangeSet) -> str:
     return "\n".join([*lines, ", ".join(totals) or "nothing to apply"])
 
 
-def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
+def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
     """Formats changes field by field, followed by the warnings."""
     from tondo.app.catalog.differences import difference_lines
 
     lines = []
     for change in changes:
-        lines.append(_heading(change))
+        lines.append(_format_heading(change))
         if change["action"] != "delete":
             lines += [f"    {line}" for line in difference_lines(change["fields"])]
         lines += [f"    through {part}" for part in change["parts"]]
@@ -152,8 +152,8 @@ def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
     return "\n".join(lines) or "no difference"
 
 
-def _heading(change: ResourceAction) -> str:
-    mark, label = _MARKS[change["action"]], _ACTION_LABELS[change["action"]]
+def _format_heading(change: ResourceAction) -> str:
+    mark, label = _ACTION_SYMBOLS[change["action"]], _ACTION_LABELS[change["action"]]
     return f"{mark} {change['kind']}/{change['name']}  {label}"
 
 
@@ -177,4 +177,4 @@ def parse_address(parts: Sequence[str]) -> tuple[str, str]:
     if not (slash and kind and name) or name.count("/") > 1:
         raise Usage(f"{text!r} is not KIND/NAME", "Use a value such as Deployment/arrival_delay.")
     with usage():
-        return kind_of(kind), name
+        return parse_kind(kind), name

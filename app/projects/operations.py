@@ -10,7 +10,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler,
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.documents import document_of
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
     ChangeSet,
@@ -78,7 +78,7 @@ class Undoing(BaseModel):
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
 def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> UndoResult:
     """Restores an earlier spec of a resource as a new generation."""
-    with open_undo(_as_caller(platform, who), kind_of(kind), name, request.to, "tondo undo") as (
+    with open_undo(_as_caller(platform, who), parse_kind(kind), name, request.to, "tondo undo") as (
         generation,
         change,
     ):
@@ -134,7 +134,7 @@ def _parse_resources(platform: Platform, who: Identity, wanted: Wanted) -> list[
     A plan reveals nothing about projects that the caller cannot access.
     """
     resources = resolve_resources(platform, who, wanted.resources)
-    _check_whole(wanted.whole, resources)
+    _require_project_resources(wanted.whole, resources)
     check(platform, resources)
     return resources
 
@@ -144,7 +144,7 @@ def _as_caller(platform: Platform, who: Identity) -> Platform:
     return replace(platform, identity=who)
 
 
-def _check_whole(whole: Sequence[str], resources: Sequence[Resource]) -> None:
+def _require_project_resources(whole: Sequence[str], resources: Sequence[Resource]) -> None:
     for project in whole:
         if not any(each.address == f"Project/{project}" for each in resources):
             raise BadInput(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
-from tondo.app.client.display import Listing, as_result, has_notes
+from tondo.app.client.display import Listing, as_result, in_cli_command
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
 
@@ -61,5 +61,5 @@ class ResourceMethods(OperationClient):
             name: The resource name.
         """
         result = as_result(self._do(operations.delete, kind=kind, name=name))
-        for warning in result.get("warnings", ()) if has_notes.get() else ():
+        for warning in result.get("warnings", ()) if in_cli_command.get() else ():
             note(f"warning: {warning}")

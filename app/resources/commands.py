@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.catalog.kinds import KINDS, kind_of
+from tondo.app.catalog.kinds import KINDS, parse_kind
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.projects.commands import Address, YesOption, parse_address
@@ -42,11 +42,11 @@ def get(
 ) -> None:
     """List resources of a kind, or show one by name."""
     with usage():
-        canonical_kind = kind_of(kind)
+        canonical_kind = parse_kind(kind)
     documents = (
         current_client().resources(canonical_kind)
         if name is None
-        else [_document(current_client().resource(canonical_kind, name))]
+        else [_without_events(current_client().resource(canonical_kind, name))]
     )
     if name is not None and output is not Output.table:
         show_one(documents[0], output, str)
@@ -128,10 +128,10 @@ def why(address: Address, output: OutputOption = Output.table) -> None:
         "status": resource["status"],
         "events": recent_events,
     }
-    show_one(data, output, lambda: _why_text(data))
+    show_one(data, output, lambda: _format_explanation(data))
 
 
-def _document(resource: ResourceDetails) -> ResourceDocument:
+def _without_events(resource: ResourceDetails) -> ResourceDocument:
     """Returns the resource document without its event history."""
     return {
         "apiVersion": resource["apiVersion"],
@@ -143,10 +143,10 @@ def _document(resource: ResourceDetails) -> ResourceDocument:
 
 
 def _format_description(resource: ResourceDetails) -> str:
-    return f"{as_yaml(_document(resource))}\n{_history_text(resource['events'])}"
+    return f"{as_yaml(_without_events(resource))}\n{_format_history(resource['events'])}"
 
 
-def _why_text(data: ResourceExplanation) -> str:
+def _format_explanation(data: ResourceExplanation) -> str:
     status = data["status"]
     lines = [
         f"{data['kind']}/{data['name']}: {status['phase'] or _missing_status_text(data['kind'])}"
@@ -161,7 +161,7 @@ def _why_text(data: ResourceExplanation) -> str:
         if condition["operatorMessage"]:
             lines.append(f"    For the operator: {condition['operatorMessage']}")
         lines += [f"    Hint: {condition['hint']}"] if condition["hint"] else []
-    return "\n".join([*lines, _history_text(data["events"])])
+    return "\n".join([*lines, _format_history(data["events"])])
 
 
 def _missing_status_text(kind: str) -> str:
@@ -170,17 +170,19 @@ def _missing_status_text(kind: str) -> str:
     return "applied"
 
 
-def _history_text(events: Sequence[ResourceEvent]) -> str:
+def _format_history(events: Sequence[ResourceEvent]) -> str:
     from tondo.app.catalog.differences import difference_lines
 
     lines = ["history:"]
     for event in events:
-        lines.append(f"  {format_short_time(event['at'])}  {event['action']}  {_details(event)}")
+        lines.append(
+            f"  {format_short_time(event['at'])}  {event['action']}  {_format_event(event)}"
+        )
         lines += [f"      {line}" for line in difference_lines(event.get("fields", ()))]
     return "\n".join(lines)
 
 
-def _details(event: ResourceEvent) -> str:
+def _format_event(event: ResourceEvent) -> str:
     if event["action"] == "phase":
         return f"{event['from'] or 'nothing'} -> {event['to']}"
     reason = f": {event['reason']}" if event.get("reason") else ""

@@ -14,7 +14,7 @@ from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.history import history_of
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceDocument,
@@ -29,7 +29,7 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
-from tondo.app.operations.project_quotas import limited_projects
+from tondo.app.operations.project_quotas import projects_under_quota
 from tondo.app.operations.reach import role_for
 from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import current_state
@@ -50,11 +50,11 @@ def list_resources(
     """Lists the resources of a kind that are visible to the caller, sorted by name."""
     families = projects_by_family(platform)
     with platform.catalog() as catalog:
-        stored = catalog.list(kind_of(kind))
+        stored = catalog.list(parse_kind(kind))
     page = []
     for entry in stored:
         owner = resource_project(entry.resource, families)
-        projects = limited_projects(who, entry.resource) or {owner}
+        projects = projects_under_quota(who, entry.resource) or {owner}
         is_visible = any(project in ("", name) and who.may(Role.VIEWER, name) for name in projects)
         if entry.resource.name > after and is_visible:
             page.append(_document_for_caller(platform, who, entry))
@@ -67,7 +67,7 @@ def list_resources(
 def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDetails:
     """Returns a resource with its status and history."""
     with platform.catalog() as catalog:
-        stored = catalog.get(kind_of(kind), name)
+        stored = catalog.get(parse_kind(kind), name)
         events = history_of(catalog, stored.resource.kind, name)
     return {**_document_for_caller(platform, who, stored), "events": visible_events(who, events)}
 
@@ -92,11 +92,11 @@ def _document_for_caller(
 def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedResource:
     """Deletes a resource, unless other resources depend on it."""
     with platform.catalog() as catalog:
-        resource = catalog.get(kind_of(kind), name).resource
+        resource = catalog.get(parse_kind(kind), name).resource
     require_role(
         who, role_for(resource.kind), resource_project(resource, projects_by_family(platform))
     )
-    _refuse_hidden_dependents(platform, who, resource)
+    _check_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
     with control(platform, _LOCK_HOLDER) as commands:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
@@ -111,7 +111,7 @@ def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
     return list(retention_warnings(sources, others, platform.tables()))
 
 
-def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
+def _check_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
     """Raises Conflict if a resource that the caller cannot see depends on ``resource``.
 
     This runs before the control plane's own check, whose error would reveal the dependent's name.

@@ -9,11 +9,11 @@ from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.arguments import Length, length_text, stringify_values
+from tondo.app.client.arguments import DurationLike, format_duration_arg, stringify_values
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import AppError, TondoError, Usage
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.terminal.progress import progress
 from tondo.features.system.lazy import lazy_module
 from tondo.features.system.progress import ProgressCallback, no_progress
@@ -70,7 +70,7 @@ class RunMethods(OperationClient):
         trials: int = 50,
         method: str = "tpe",
         asha: bool = False,
-        max_time: Length | None = None,
+        max_time: DurationLike | None = None,
         max_cost: float | None = None,
         resume: bool = False,
         project: str | Path | None = None,
@@ -94,7 +94,7 @@ class RunMethods(OperationClient):
             ranges: The search space, such as ``max_depth="2..8"``. Defaults to the model's ranges.
         """
         search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
-        search |= {"maxTime": length_text(max_time), "maxCost": max_cost}
+        search |= {"maxTime": format_duration_arg(max_time), "maxCost": max_cost}
         request = {
             "promote": promote,
             "why": why,
@@ -161,7 +161,7 @@ class RunMethods(OperationClient):
         except TondoError:  # the family is not applied, or training will report this error
             return
         origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
-        if origin and owner == project_here(Path.cwd()) and self._is_other_code(Path(origin)):
+        if origin and owner == detect_project(Path.cwd()) and self._is_other_code(Path(origin)):
             _log.warning(
                 "warning: this trains the applied code (%s), not the code in this folder. To "
                 "use this folder, add: --project .",
@@ -187,11 +187,11 @@ class RunMethods(OperationClient):
         if is_local is None:
             is_local = bool(self._why_here(model, request, project))
         with progress(f"train {model}") as advance:
-            return self._run_to_end(
+            return self._run_to_completion(
                 model, request, project, advance, is_local=is_local, on_interrupt=self.cancel_run
             )
 
-    def _run_to_end(
+    def _run_to_completion(
         self,
         model: str,
         request: Mapping[str, Any],
@@ -217,10 +217,10 @@ class RunMethods(OperationClient):
     def _ended(self, run: RunDetails) -> FinishedRun:
         """Merges a run with its result. Raises the run's error if it failed."""
         from tondo.app.catalog.run_status import CANCELLED, FAILED
-        from tondo.app.installation.jobs.files import error_of
+        from tondo.app.installation.jobs.files import deserialize_error
 
         if error := run.get("error"):
-            raise error_of(error["type"], error["what"], error["hint"])
+            raise deserialize_error(error["type"], error["what"], error["hint"])
         if run["phase"] in (CANCELLED, FAILED):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
         missing: ResultOnlyKeys = {}
@@ -237,9 +237,9 @@ class RunMethods(OperationClient):
 
     def follow_run(self, name: str, advance: ProgressCallback = no_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
-        from tondo.app.catalog.run_status import OPEN
+        from tondo.app.catalog.run_status import ACTIVE_PHASES
 
-        while (run := self._look(operations.show_run, run=name))["phase"] in OPEN:
+        while (run := self._look(operations.show_run, run=name))["phase"] in ACTIVE_PHASES:
             if run["progress"]:
                 advance(*run["progress"])
             sleep(_POLL_S)

@@ -136,7 +136,7 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
         run = build_run_request(platform, request, request.family)
         run = replace(run, project=Path(request.code))
     else:
-        name = _authorized_family(platform, who, request)
+        name = _authorize_training(platform, who, request)
         run_id = allocate_run_id(platform, who, name, request.run)
         run = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
     try:
@@ -155,7 +155,7 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     return {"run": run.run_id}
 
 
-def _authorized_family(platform: Platform, who: Identity, request: Training) -> str:
+def _authorize_training(platform: Platform, who: Identity, request: Training) -> str:
     """Checks permission to train the family and returns its stored name.
 
     Raises NotFound or Forbidden.

@@ -15,7 +15,7 @@ from tondo.features.values.number_text import score_text
 
 _MAX_RICH_ROWS = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
-_CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+_CONTROL_CHARS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 Row = TypeVar("Row")
 Columns = Mapping[str, Callable[[Row], Any]]
 
@@ -73,7 +73,7 @@ def is_confirmed(question: str) -> bool:
 
 def escape_controls(text: str) -> str:
     """Escapes terminal control characters and bidirectional overrides in a string."""
-    return _CONTROLS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
+    return _CONTROL_CHARS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 def escape_nested(data: Any) -> Any:
@@ -94,17 +94,17 @@ def as_yaml(data: Any) -> str:
     """Formats data as YAML, preserving key order."""
     import yaml
 
-    return yaml.safe_dump(plain(data), sort_keys=False, allow_unicode=True).rstrip()
+    return yaml.safe_dump(to_json_types(data), sort_keys=False, allow_unicode=True).rstrip()
 
 
 def as_json(data: Any) -> str:
     """Formats data as indented JSON."""
     options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
     text = orjson.dumps(data, option=options, default=str).decode()
-    return _CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
+    return _CONTROL_CHARS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
-def plain(data: Any) -> Any:
+def to_json_types(data: Any) -> Any:
     """Converts data to plain JSON types: lists, dicts and scalars."""
     return orjson.loads(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
@@ -119,7 +119,9 @@ def _show_data(data: Any, output: Output) -> None:
 
 
 def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
-    cells = [[escape_controls(cell(getter(row))) for getter in columns.values()] for row in rows]
+    cells = [
+        [escape_controls(format_cell(getter(row))) for getter in columns.values()] for row in rows
+    ]
     if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
         _show_rich(list(columns), cells)
         return
@@ -150,7 +152,7 @@ def _show_rich(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
     Console(highlight=False, markup=False).print(table)
 
 
-def cell(value: Any) -> str:
+def format_cell(value: Any) -> str:
     """Formats a value for a table cell."""
     if value is None:
         return "-"

@@ -51,21 +51,23 @@ class EtaEstimator:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._step, self._since, self._first = "", 0.0, 0
+        self._step, self._measured_from, self._initial_count = "", 0.0, 0
 
     def __call__(self, what: str, done: int, total: int) -> str:
         """Returns text such as ``25 of 300, 40 s left``, or "" if the total is unknown."""
         step = _step_of(what)
         if step != self._step:
-            self._step, self._first = step, 0
-        if not self._first:
-            self._first, self._since = done, self._clock()
+            self._step, self._initial_count = step, 0
+        if not self._initial_count:
+            self._initial_count, self._measured_from = done, self._clock()
         if not total:
             return ""
         count_text = f"{done:,} of {total:,}"
-        if not 0 < self._first < done < total:
+        if not 0 < self._initial_count < done < total:
             return count_text
-        remaining_s = (self._clock() - self._since) / (done - self._first) * (total - done)
+        remaining_s = (
+            (self._clock() - self._measured_from) / (done - self._initial_count) * (total - done)
+        )
         return f"{count_text}, {_format_seconds(remaining_s)} left"
 
 
@@ -73,13 +75,13 @@ class ProgressLogger:
     """A progress callback that prints plain log lines. ``clock`` returns the time in seconds."""
 
     def __init__(self, title: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._title, self._clock, self._pace = title, clock, EtaEstimator(clock)
+        self._title, self._clock, self._estimate_eta = title, clock, EtaEstimator(clock)
         self._step, self._started_at, self._printed_at = "", 0.0, 0.0
         self._last_update = ("", 0, 0)
 
     def __call__(self, what: str, done: int, total: int) -> None:
         """Prints a line for each new step, and rate-limited updates within a step."""
-        eta, now, step = self._pace(what, done, total), self._clock(), _step_of(what)
+        eta, now, step = self._estimate_eta(what, done, total), self._clock(), _step_of(what)
         update = (what, done, total)
         if step != self._step:
             self._step, self._started_at = step, now

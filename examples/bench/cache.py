@@ -92,7 +92,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         rate: resolve_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
     }
     for rate in REQUESTS:
-        hits[rate], age = _hit_rate(weights, rate, requests[rate])
+        hits[rate], age = _measure_hit_rate(weights, rate, requests[rate])
         expected[rate] = float(
             (weights * hit_probability(weights * rate, SHARED_US / SECOND)).sum()
         )
@@ -121,7 +121,7 @@ def _zipf_weights() -> Array:
     return fractions
 
 
-def _hit_rate(weights: Array, rate: int, requests: int) -> tuple[float, int]:
+def _measure_hit_rate(weights: Array, rate: int, requests: int) -> tuple[float, int]:
     """Returns the cache hit rate and the age of the oldest value served (µs)."""
     random, path = np.random.default_rng([SEED, rate]), ReadPath()
     _warm_caches(path, random, weights, rate)

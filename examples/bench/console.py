@@ -26,7 +26,7 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.examples.bench.cpu import cost, cpu_s, serving_processes
+from tondo.examples.bench.cpu import cpu_s, measure_cpu, serving_processes
 from tondo.examples.bench.deployed import deployed_target
 from tondo.examples.bench.load import OpenLoop, build_client, open_loop
 from tondo.examples.bench.processes import HOST
@@ -52,7 +52,7 @@ _PAGES = {
     "trainings": "/runs",
     "changes": "/changes",
 }
-_PAINT = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
+_FIRST_PAINT_JS = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
 _LOAD = OpenLoop(rate=100.0, requests=1_500)
 _ROUNDS, _VIEWERS, _REFRESH_S = 3, 5, 5.0
 
@@ -63,7 +63,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     repeats = max(_MIN_REPEATS, _REPEATS * models // MODELS)
     full, small = (_measure_pages(count, repeats) for count in (models, 1))
     cluster = platform.cluster()
-    prediction = None if cluster is None else _cost_of_viewers(platform, cluster)
+    prediction = None if cluster is None else _measure_viewer_overhead(platform, cluster)
     return report(
         "console",
         seed=0,
@@ -172,7 +172,7 @@ def _time_first_paint(url: str, key: str, repeats: int) -> Json | None:
             times_ms = []
             for _ in range(repeats):
                 page.goto(f"{_HOME}{path}")
-                times_ms.append(page.wait_for_function(_PAINT).json_value())
+                times_ms.append(page.wait_for_function(_FIRST_PAINT_JS).json_value())
             medians[name] = round(float(np.median(times_ms)), 1)
         browser.close()
     return medians
@@ -203,22 +203,22 @@ def _serve(home: Path, listener: socket.socket) -> None:
     server.run(sockets=[listener])
 
 
-def _cost_of_viewers(platform: Platform, cluster: Cluster) -> Json:
+def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:
     """Measures CPU time per prediction, alternating with and without console users."""
     target, groups = deployed_target(platform), serving_processes(cluster)
     times_us: dict[bool, list[float]] = {False: [], True: []}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         client = build_client(Path(folder))
         for has_viewers in (False, True) * _ROUNDS:
-            with _viewers(cluster.http, target.key) if has_viewers else nullcontext():
-                usage = cost(lambda: open_loop(client, target, _LOAD), groups)
+            with _simulate_viewers(cluster.http, target.key) if has_viewers else nullcontext():
+                usage = measure_cpu(lambda: open_loop(client, target, _LOAD), groups)
             times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
     alone, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
     return {"alone_us": alone, "with_viewers_us": viewers_us, "ratio": round(viewers_us / alone, 3)}
 
 
 @contextmanager
-def _viewers(url: str, key: str) -> Iterator[None]:
+def _simulate_viewers(url: str, key: str) -> Iterator[None]:
     """Simulates users on the home page, which refreshes every few seconds."""
     stop = threading.Event()
 

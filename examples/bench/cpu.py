@@ -27,7 +27,7 @@ class Cost:
         return round(1e6 * self.cpu_s[group] / max(1, requests), 1)
 
 
-def cost(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
+def measure_cpu(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
     """Runs a load test and measures the CPU time used by each process group."""
     before = {name: cpu_s(group) for name, group in groups.items()}
     results = load()
@@ -45,13 +45,13 @@ def serving_processes(cluster: Cluster) -> dict[str, Group]:
     processes = processes_of(cluster)
     proxies = [process for process in processes if process.name() == "haproxy"]
     return {
-        "replicas": replicas_of(processes),
+        "replicas": replica_processes(processes),
         # Use the newest process: after a reload, the old one only drains its requests.
         "haproxy": sorted(proxies, key=psutil.Process.create_time)[-1:],
     }
 
 
-def replicas_of(processes: Group, application: str = "") -> Group:
+def replica_processes(processes: Group, application: str = "") -> Group:
     """Returns the Ray Serve replica processes, optionally for one application."""
     title = f"ray::ServeReplica:{application}"
     return [process for process in processes if "".join(process.cmdline()[:1]).startswith(title)]

@@ -17,7 +17,7 @@ import numpy.typing as npt
 from tondo.app.experiments.policy.statistics import (
     SAMPLE_RATIO_ALPHA,
     Floats,
-    mixture_for,
+    optimal_mixture,
     p_values,
 )
 from tondo.app.installation.compose import Platform
@@ -74,9 +74,9 @@ def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str
     """Returns each test's false positive rate on experiments with no effect."""
     alarms = np.zeros(3)
     for start in range(0, runs, _BATCH_SIZE):
-        scores, units = _scores(random, draw, min(_BATCH_SIZE, runs - start))
+        scores, units = _z_scores(random, draw, min(_BATCH_SIZE, runs - start))
         exceeds = np.abs(scores) > _critical_value()
-        valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
+        valid = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
         alarms += [
             each.any(axis=1).sum() for each in (valid, exceeds, exceeds[:, _daily_indexes(exceeds)])
         ]
@@ -117,14 +117,14 @@ def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]
 
     The t-test runs once, at a sample size chosen to detect this effect with 80% power.
     """
-    scores, units = _scores(random, METRICS["normal"], runs, EFFECT)
-    valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
+    scores, units = _z_scores(random, METRICS["normal"], runs, EFFECT)
+    valid = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
     sizes = np.where(valid.any(axis=1), valid.argmax(axis=1) + MIN_UNITS, np.inf)
     planned = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
     return {"always_valid": float(np.median(sizes)), "t_test_of_planned_size": round(planned)}
 
 
-def _scores(
+def _z_scores(
     random: np.random.Generator, draw: Draw, runs: int, effect: float = 0.0
 ) -> tuple[Floats, Floats]:
     """Returns the z-score between two arms after each pair of units, once testing starts.

@@ -66,7 +66,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         created = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
         baseline_rate = _baseline_insert_rate(Path(folder) / "bare.db")
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
-            times_ms, cost = measure(lambda: _search(gallery, versions))
+            times_ms, cost = measure(lambda: _measure_searches(gallery, versions))
         file_size = gallery_file.stat().st_size
         resync_s = _time_resync(Path(folder) / "loop", versions // PER_FAMILY)
     mlflow_python = platform.settings.bench.mlflow_python
@@ -185,7 +185,7 @@ def _baseline_insert_rate(path: Path) -> float:
         return _BASELINE_INSERTS / (time.perf_counter() - started)
 
 
-def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
+def _measure_searches(gallery: SqliteGallery, versions: int) -> dict[str, float]:
     """Returns the p99 latency (ms) of one result page for each kind of search.
 
     Also reports CPU time, which is less sensitive to other load on the machine.
@@ -229,7 +229,7 @@ def _time_search(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
     return time.perf_counter() - started, time.thread_time() - cpu_started
 
 
-class _TimedWorld(MemoryClusterRuntime):
+class _TimedClusterRuntime(MemoryClusterRuntime):
     """In-memory replicas that record when they loaded their models."""
 
     loaded_at = 0.0
@@ -245,7 +245,7 @@ def _time_resync(folder: Path, deployments: int) -> float:
 
     The in-memory replicas load instantly, so this measures only the control loop.
     """
-    clock, world = SystemClock(), _TimedWorld()
+    clock, world = SystemClock(), _TimedClusterRuntime()
     artifacts, package = LocalArtifacts(folder / "artifacts"), folder / "package"
     package.mkdir(parents=True)
     names = [f"bench.m{number}" for number in range(deployments)]

@@ -21,7 +21,7 @@ import psutil
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.gateway import KEY, MODELS, echo_and_gateway
-from tondo.examples.bench.cpu import Group, cpu_s, replicas_of
+from tondo.examples.bench.cpu import Group, cpu_s, replica_processes
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     OpenLoop,
@@ -41,10 +41,10 @@ _SECONDS = 10.0
 _SPREAD_S = 0.2
 _CHAT = "/chat/completions"
 _NO_LITELLM = "not measured: set bench.litellm_python to an interpreter with litellm[proxy]"
-_TEXT = "Please tell me about the weather in Paris in spring, and what one should wear in April."
+_PROMPT = "Please tell me about the weather in Paris in spring, and what one should wear in April."
 _MESSAGES = [
     {"role": "system", "content": "You are a helpful assistant that answers briefly."},
-    {"role": "user", "content": _TEXT},
+    {"role": "user", "content": _PROMPT},
 ]
 
 
@@ -70,13 +70,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         client = build_client(folder)
-        with _arms(folder, platform.settings.bench.litellm_python) as arms:
+        with _run_arms(folder, platform.settings.bench.litellm_python) as arms:
             requests = _measure_arms(client, arms)
             values = {
                 "requests": requests,
                 **_added_latency(requests),
                 **_measure_streaming(client, arms),
-                **_memory(client, arms["ours"], streams),
+                **_measure_memory(client, arms["ours"], streams),
                 "litellm": "measured" if "litellm" in arms else _NO_LITELLM,
             }
     return report(
@@ -90,7 +90,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 @contextmanager
-def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
+def _run_arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
     """Starts all servers under test and yields them by name."""
     with ExitStack() as stack:
         upstream = stack.enter_context(model_server())
@@ -98,11 +98,11 @@ def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
         processes = process_tree(psutil.Process())
         arms = {
             "direct": Arm(f"{upstream}{MODELS['m']}{_CHAT}"),
-            "echo": Arm(f"{serve}/echo", replicas_of(processes, "echo")),
-            "ours": Arm(f"{serve}/llm/v1{_CHAT}", replicas_of(processes, APP)),
+            "echo": Arm(f"{serve}/echo", replica_processes(processes, "echo")),
+            "ours": Arm(f"{serve}/llm/v1{_CHAT}", replica_processes(processes, APP)),
         }
         if litellm_python:
-            arms["litellm"] = stack.enter_context(_litellm(litellm_python, upstream, folder))
+            arms["litellm"] = stack.enter_context(_run_litellm(litellm_python, upstream, folder))
         yield arms
 
 
@@ -117,7 +117,7 @@ def model_server() -> Iterator[str]:
 
 
 @contextmanager
-def _litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
+def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
     """Runs the LiteLLM proxy in a separate Python environment, with API key authentication."""
     port, config = free_port(), folder / "litellm.yaml"
     server = {"model": "openai/bench", "api_base": upstream + MODELS["m"], "api_key": "none"}
@@ -208,7 +208,7 @@ def read_streams(
     return open_loop(client, arm.target(model, stream=True), load)
 
 
-def _memory(client: Path, gateway: Arm, streams: int) -> Json:
+def _measure_memory(client: Path, gateway: Arm, streams: int) -> Json:
     """Measures the gateway's memory growth between 20% and 100% of the streams."""
     warmup, sizes = streams // 5, []
     for count in (warmup, streams - warmup):

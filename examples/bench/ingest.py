@@ -60,7 +60,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     small_rows = min(rows, MILLION)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
-        rounds = [_round(file) for _ in range(ROUNDS)]
+        rounds = [_run_round(file) for _ in range(ROUNDS)]
         text_s = {
             "csv": _seconds(_ingest, _as_csv(file)),
             "ndjson": _seconds(_ingest, _as_ndjson(file)),
@@ -98,13 +98,13 @@ def write_payments(path: Path, rows: int) -> Path:
     """Writes ``rows`` synthetic payments to a Parquet file, sorted by arrival time."""
     random = np.random.default_rng(SEED)
     parts = (
-        _payments(random, start, min(_PART_ROWS, rows - start))
+        _generate_payments(random, start, min(_PART_ROWS, rows - start))
         for start in range(0, rows, _PART_ROWS)
     )
     return _write(path, parts)
 
 
-def _payments(random: np.random.Generator, start: int, rows: int) -> pa.Table:
+def _generate_payments(random: np.random.Generator, start: int, rows: int) -> pa.Table:
     """Generates one payment per second, each arriving up to a minute late."""
     number = np.arange(start, start + rows)
     paid_at = number * _SECOND - random.integers(0, 60 * _SECOND, rows)
@@ -144,7 +144,7 @@ def _as_ndjson(file: Path) -> Path:
     return path
 
 
-def _round(file: Path) -> dict[str, float]:
+def _run_round(file: Path) -> dict[str, float]:
     """Times each part once. Interleaving the parts spreads background load evenly."""
     parts = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
     return {name: _seconds(part, file) for name, part in parts.items()}

@@ -39,7 +39,7 @@ from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.system.clock import SystemClock
 
 EVENTS = 2_000_000
-_STREAMED, _ENTITIES = 10, 1_000
+_STREAM_DIVISOR, _ENTITIES = 10, 1_000
 _SPAN = 30 * 86_400_000_000
 
 ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user", type=int)
@@ -55,7 +55,7 @@ LIMITS = Source("limits", table="lake.limits", stream="limits", event_time="at",
                 schema={"card": str, "limit": float, "at": "time"})  # fmt: skip
 LIMIT = FeatureView("limits", entity=VIEW.entity, source=LIMITS,
                     features={"limit": last(col("limit"))})  # fmt: skip
-LIMITED = replace(
+JOINED_VIEW = replace(
     VIEW,
     source=replace(SOURCE, joins=[LIMIT]),
     features={**VIEW.features, "last": last(col("limits__limit"))},
@@ -66,10 +66,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the batch and streaming benchmarks. ``size`` is the batch event count (min. 20,000)."""
     events = resolve_size(size, EVENTS, 20_000)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        batch = _batch(Path(folder), events)
+        batch = _measure_batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
-        bare, _ = _stream(Path(folder, "bare"), events // _STREAMED, pause_s, VIEW)
-        joined, delays_ms = _stream(Path(folder, "joined"), events // _STREAMED, pause_s, LIMITED)
+        bare, _ = _measure_stream(Path(folder, "bare"), events // _STREAM_DIVISOR, pause_s, VIEW)
+        joined, delays_ms = _measure_stream(
+            Path(folder, "joined"), events // _STREAM_DIVISOR, pause_s, JOINED_VIEW
+        )
     return report(
         "joined",
         seed=SEED,
@@ -78,7 +80,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events": events,
             "batch_tondo_seconds": round(batch["tondo"].seconds, 3),
             "batch_duckdb_seconds": round(batch["duckdb"].seconds, 3),
-            "events_per_s": round(events // _STREAMED / joined.seconds),
+            "events_per_s": round(events // _STREAM_DIVISOR / joined.seconds),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
             "freshness_events_per_s": RATE,
         },
@@ -90,7 +92,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
+def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     """Joins the same files with both engines, each in its own process, and compares the values."""
     random = np.random.default_rng(SEED)
 
@@ -139,7 +141,7 @@ def _join_in_sql(folder: Path) -> ResourceUsage:
         return measure(lambda: connection.execute(sql))[1]
 
 
-def _stream(
+def _measure_stream(
     folder: Path, events: int, pause_s: float, view: FeatureView
 ) -> tuple[ResourceUsage, list[float]]:
     """Returns the time to catch up on a backlog, and freshness (ms) under open-loop load."""
@@ -153,13 +155,13 @@ def _stream(
         worker = BenchWorker(
             folder / "worker", log, payments, pause_s, view, JoinedSourceData(lake, limits_log)
         )
-        limits_log.append(0, _limits(payments, events // 10))
+        limits_log.append(0, _limit_changes(payments, events // 10))
         catch_up = worker.catch_up(payments.rows(events))
         delays_ms = worker.freshness(payments, min(events, 3 * RATE))
         worker.close()
     return catch_up, delays_ms
 
 
-def _limits(payments: Payments, count: int) -> list[Mapping[str, object]]:
+def _limit_changes(payments: Payments, count: int) -> list[Mapping[str, object]]:
     rows = payments.rows(count)
     return [{"card": row["card"], "limit": row["amount"], "at": row["at"]} for row in rows]

@@ -20,7 +20,7 @@ SEED = 5
 MAX_CONNECTIONS = 8
 """The number of closed-loop connections needed to saturate a server."""
 _UNLIMITED_RATE = 1e6
-_IDLE = ("chrt", "-i", "0")
+_IDLE_PRIORITY = ("chrt", "-i", "0")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ def _request_bytes(target: Target, body: bytes) -> bytes:
 def closed_loop(client: Path, target: Target, connections: int, seconds: float) -> Json:
     """Runs a closed-loop load test: each connection waits for a response before sending again."""
     with _run_generator(client, target, (connections, seconds)) as process:
-        return _result(process)
+        return _read_result(process)
 
 
 def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json]:
@@ -91,7 +91,7 @@ def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json
 def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
     """Measures latency from each request's scheduled time. A missing response is an error."""
     with _run_generator(client, target, load.numbers) as process:
-        return _result(process)
+        return _read_result(process)
 
 
 def saturate(client: Path, target: Target, requests: int, connections: int) -> Json:
@@ -105,13 +105,13 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
 
     The generator simulates remote clients, so it runs at idle CPU priority.
     """
-    with _run_generator(client, target, load.numbers, _IDLE) as process:
+    with _run_generator(client, target, load.numbers, _IDLE_PRIORITY) as process:
         assert process.stdout is not None
         process.stdout.readline()  # wait until connected; stopping earlier gives no results
 
         def stop() -> Json:
             process.send_signal(signal.SIGTERM)
-            return _result(process)
+            return _read_result(process)
 
         yield stop
 
@@ -143,7 +143,7 @@ def _run_generator(
                 process.kill()
 
 
-def _result(process: subprocess.Popen[bytes]) -> Json:
+def _read_result(process: subprocess.Popen[bytes]) -> Json:
     output, _ = process.communicate()
     if process.returncode:
         raise Unavailable("the load generator failed", "Check that the server is running.")

@@ -46,7 +46,7 @@ _REQUESTS, _SCAN = 2, 0.1
 """The mean requests per model in the Zipf phase and in the scan phase."""
 _RATE, _SCAN_RATE = 200.0, 20.0
 _EVENTS, _TTL_US = 20_000, 3_600_000_000
-_HOT = "model-0"
+_HOT_MODEL = "model-0"
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 
 
@@ -58,7 +58,7 @@ class Latencies:
     is_cold: np.ndarray[Any, np.dtype[np.bool_]]
 
 
-class ManyModels:
+class MultiModelReplica:
     """A replica with memory for a quarter of its models and an optional prediction log."""
 
     def __init__(self, folder: Path, count: int, log: PredictionLog | None = None) -> None:
@@ -111,7 +111,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 def measure_models(count: int) -> Json:
     """Benchmarks ``count`` models, configuring this process like a replica."""
     with tempfile.TemporaryDirectory() as folder:
-        replica = ManyModels(Path(folder), count)
+        replica = MultiModelReplica(Path(folder), count)
         release_memory()
         before = resident_bytes()
         start_s = replica.start()
@@ -121,7 +121,7 @@ def measure_models(count: int) -> Json:
         return result
 
 
-def _measure(replica: ManyModels, before: int, start_s: float) -> Json:
+def _measure(replica: MultiModelReplica, before: int, start_s: float) -> Json:
     random = np.random.default_rng(SEED)
     count = len(replica.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
@@ -132,7 +132,7 @@ def _measure(replica: ManyModels, before: int, start_s: float) -> Json:
     hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
     isolated = asyncio.run(_open_loop(replica, hot))
     mixed_arrivals = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
-    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only=_HOT))
+    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only=_HOT_MODEL))
     return report(
         "models",
         seed=SEED,
@@ -166,7 +166,7 @@ def _measure(replica: ManyModels, before: int, start_s: float) -> Json:
 
 
 async def _open_loop(
-    replica: ManyModels, arrivals: Sequence[tuple[float, int]], only: str = ""
+    replica: MultiModelReplica, arrivals: Sequence[tuple[float, int]], only: str = ""
 ) -> Latencies:
     """Sends each request at its scheduled time (seconds) without waiting for earlier responses.
 

@@ -34,7 +34,7 @@ _ENTITIES, _READS, _REWRITES = 1_000, 5_000, 10
 _RATE, _SECONDS = 200, 10.0
 _WARM_UP_S = 15.0
 """Time for a newly started Cassandra to JIT-compile its hot code."""
-_DROP_S = 60.0
+_DROP_TIMEOUT_S = 60.0
 _SAMPLE_KEYS = 200
 _TTL_US = 3_600_000_000
 _NO_CASSANDRA = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
@@ -69,12 +69,12 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
             "cassandra_p95_ms": round(float(np.percentile(latencies_ms, 95)), 2),
         }
         for name, read_plan in plans.items():
-            values |= _read_costs(
+            values |= _measure_reads(
                 f"cassandra_{name}", read_plan, store, lambda: _cassandra_cpu_s(settings)
             )
-        return values | _write_costs(plan, store, lambda: _cassandra_cpu_s(settings), events)
+        return values | _measure_writes(plan, store, lambda: _cassandra_cpu_s(settings), events)
     finally:
-        database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_S)
+        database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_TIMEOUT_S)
 
 
 def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[float]:
@@ -127,7 +127,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
         tier = RedisTier(client, prefix=prefix)
         try:
             cached = CachedReads(store, tier, clock, name="L2", life_us=_TTL_US)
-            values |= _read_costs(f"redis_cache_{name}", plan, cached, redis_s)
+            values |= _measure_reads(f"redis_cache_{name}", plan, cached, redis_s)
             keys = islice(client.scan_iter(f"{prefix}*", count=_SAMPLE_KEYS), _SAMPLE_KEYS)
             sizes: Any = [client.memory_usage(key) for key in keys]
             values[f"redis_cache_{name}_bytes_per_cell"] = round(fmean(sizes))
@@ -136,7 +136,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     return values
 
 
-def _read_costs(name: str, plan: ServicePlan, store: OnlineReads, server_s: ServerTime) -> Json:
+def _measure_reads(name: str, plan: ServicePlan, store: OnlineReads, server_s: ServerTime) -> Json:
     """Measures the CPU cost of sequential reads with the in-process cache disabled."""
     clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
@@ -146,10 +146,12 @@ def _read_costs(name: str, plan: ServicePlan, store: OnlineReads, server_s: Serv
             reader.read([rows[number % _ENTITIES]], [clock.now()])
 
     read(_ENTITIES)
-    return _costs(name, lambda: read(_READS), _READS, server_s)
+    return _measure_cpu(name, lambda: read(_READS), _READS, server_s)
 
 
-def _write_costs(plan: ServicePlan, store: OnlineStore, server_s: ServerTime, events: int) -> Json:
+def _measure_writes(
+    plan: ServicePlan, store: OnlineStore, server_s: ServerTime, events: int
+) -> Json:
     """Measures the CPU cost per cell of repeatedly writing stream updates."""
     now = SystemClock().now()
     views = {part.view.name: part.view for part in plan.views}.values()
@@ -161,10 +163,10 @@ def _write_costs(plan: ServicePlan, store: OnlineStore, server_s: ServerTime, ev
             for version, batch in zip(versions, cells, strict=True):
                 store.write_head(version, 0, batch, Head(offset, now, now))
 
-    return _costs("cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), server_s)
+    return _measure_cpu("cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), server_s)
 
 
-def _costs(name: str, work: Callable[[], None], count: int, server_s: ServerTime) -> Json:
+def _measure_cpu(name: str, work: Callable[[], None], count: int, server_s: ServerTime) -> Json:
     """Returns client and server CPU time per operation, in microseconds."""
     client, server = time.process_time(), server_s()
     work()

@@ -27,7 +27,12 @@ from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, clo
 from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.report import Json, report, resolve_size
-from tondo.examples.bench.synthetic_features import fifty_plan, fill, flights_plan, request_rows
+from tondo.examples.bench.synthetic_features import (
+    card_features_plan,
+    fill,
+    flights_plan,
+    request_rows,
+)
 from tondo.examples.bench.synthetic_payments import SEED
 from tondo.examples.bench.synthetic_replicas import replica
 from tondo.features.definitions.plan import ServicePlan
@@ -50,17 +55,19 @@ Rows = Sequence[dict[str, Any]]
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` events per view. Raises BadInput for fewer than 1,000."""
     events = resolve_size(size, EVENTS, 1_000)
-    flights, fifty, requests = flights_plan(), fifty_plan(), min(REQUESTS, events)
+    flights, fifty, requests = flights_plan(), card_features_plan(), min(REQUESTS, events)
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Home(Path(folder)).online)
         cells = sum(fill(store, plan, events, SystemClock().now()) for plan in (flights, fifty))
         rows = request_rows(flights, min(2_000, requests))
         gc.collect()
         gc.freeze()  # as a replica does after loading
-        l1 = _latencies(flights, store, rows, requests, _TTL_US)
-        cold = _latencies(flights, store, rows, requests, 0)
-        bare = _bare_gets(Path(folder) / "bare", store, flights, rows, requests)
-        batched = _latencies(fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH)
+        l1 = _measure_latencies(flights, store, rows, requests, _TTL_US)
+        cold = _measure_latencies(flights, store, rows, requests, 0)
+        bare = _time_raw_lmdb(Path(folder) / "bare", store, flights, rows, requests)
+        batched = _measure_latencies(
+            fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH
+        )
         http, http_ratio = _measure_http(Path(folder), fifty, 3.0 if size is None else 0.3)
     gc.unfreeze()
     plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
@@ -105,7 +112,7 @@ class Latencies:
         return round(float(np.percentile(self.each, percent)), 1)
 
 
-def _latencies(
+def _measure_latencies(
     plan: ServicePlan, store: LmdbStore, rows: Rows, requests: int, ttl_us: int, batch: int = 1
 ) -> Latencies:
     """Measures sequential requests for ``batch`` rows each."""
@@ -115,7 +122,7 @@ def _latencies(
     return _time_reads(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
 
 
-def _bare_gets(
+def _time_raw_lmdb(
     folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, requests: int
 ) -> Latencies:
     """Times the baseline, which fetches the same cells directly from one LMDB file."""

@@ -43,8 +43,8 @@ from tondo.training.trainers.xgboost import LocalTrainer
 
 SEED = 7
 _ROWS, _SECONDS = 5_000, 5.0
-_NUMBERS = [f"x{number}" for number in range(8)]
-_PLACES = ("north", "south", "east", "west")
+_NUMERIC_COLUMNS = [f"x{number}" for number in range(8)]
+_REGIONS = ("north", "south", "east", "west")
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -67,7 +67,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             }
         fastapi = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
-        mlserver = _mlserver(client, python, folder / "mlserver") if python else None
+        mlserver = _measure_mlserver(client, python, folder / "mlserver") if python else None
     p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
     throughput = {name: loops[MAX_CONNECTIONS]["requests_per_s"] for name, loops in ours.items()}
     return report(
@@ -106,7 +106,7 @@ def _noop_model(dataset: Dataset) -> FittedModel:
 
 def _plan() -> ServicePlan:
     """Returns a plan that passes request fields through as features."""
-    fields = {**dict.fromkeys(_NUMBERS, float), "place": str}
+    fields = {**dict.fromkeys(_NUMERIC_COLUMNS, float), "place": str}
     view = RequestView("asked", request=fields, features={name: col(name) for name in fields})
     return resolve(Library.from_definitions([view, FeatureService("asked", [view])]), "asked")
 
@@ -114,14 +114,14 @@ def _plan() -> ServicePlan:
 def _dataset(file: Path, rows: int) -> Dataset:
     """Generates a dataset whose label depends on a numeric and a categorical column."""
     random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
-    numbers = random.normal(size=(rows, len(_NUMBERS)))
-    regions = random.integers(0, len(_PLACES), rows)
+    numbers = random.normal(size=(rows, len(_NUMERIC_COLUMNS)))
+    regions = random.integers(0, len(_REGIONS), rows)
     probability = 1 / (1 + np.exp(-numbers[:, 0] - regions + 1.5))
     columns: dict[str, Any] = {
         "at": pa.array(minutes).cast(pa.timestamp("us", tz="UTC")),
         "__label": (random.random(rows) < probability).astype(np.float64),
-        **{f"asked__{name}": numbers[:, index] for index, name in enumerate(_NUMBERS)},
-        "asked__place": np.array(_PLACES)[regions],
+        **{f"asked__{name}": numbers[:, index] for index, name in enumerate(_NUMERIC_COLUMNS)},
+        "asked__place": np.array(_REGIONS)[regions],
     }
     pq.write_table(pa.table(columns), file)
     boundaries = [int(minutes[-1] * fraction) for fraction in (0.0, 0.6, 0.8, 1.0)]
@@ -137,7 +137,7 @@ def _pipeline() -> Any:
     from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
     columns = make_column_transformer(
-        (StandardScaler(), [f"asked__{name}" for name in _NUMBERS]),
+        (StandardScaler(), [f"asked__{name}" for name in _NUMERIC_COLUMNS]),
         (OneHotEncoder(handle_unknown="ignore"), ["asked__place"]),
     )
     return make_pipeline(columns, LogisticRegression())
@@ -159,7 +159,7 @@ def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) 
 
 def _requests(dataset: Dataset) -> list[dict[str, Any]]:
     """Returns request payloads for the first 500 test rows."""
-    table = dataset.test.table.select([f"asked__{name}" for name in (*_NUMBERS, "place")])
+    table = dataset.test.table.select([f"asked__{name}" for name in (*_NUMERIC_COLUMNS, "place")])
     fields = table.rename_columns([name.removeprefix("asked__") for name in table.column_names])
     rows: list[dict[str, Any]] = fields.slice(0, 500).to_pylist()
     return rows
@@ -180,7 +180,7 @@ def _measure_fastapi(
         return closed_loops(client, Target(f"{url}/predict", bodies), _SECONDS)
 
 
-def _mlserver(client: Path, python: str, folder: Path) -> float:
+def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
     """Returns the no-op class's requests per second in MLServer, also out of process."""
     ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
     files = {

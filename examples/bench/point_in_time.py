@@ -25,17 +25,17 @@ from tondo.examples.bench.synthetic_events import (
     SEED,
     WINDOWS_H,
     JoinInput,
-    plan_of,
+    plan_for_task,
     write_input,
 )
 from tondo.features.offline.join import join_local
 
 EVENTS = 10_000_000
 """The event count. Spines have a fifth as many rows (latest values) or a tenth (windows)."""
-_FEW, _MANY = 10, 100
+_FEW_PER_KEY, _MANY_PER_KEY = 10, 100
 """Events per key. Feast gets the lower count because it joins each row to all earlier events."""
 _TOLERANCE = 1e-12
-_TIES = 1e-4
+_MAX_TIE_FRACTION = 1e-4
 """The fraction of rows whose latest values may differ: SQL does not order simultaneous events."""
 _FEAST = Path(__file__).parent / "arms" / "feast_join.py"
 _NO_FEAST = "not measured: set bench.feast_python to an interpreter with feast[duckdb] installed"
@@ -53,10 +53,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     events, feast_python = resolve_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
     flights_values, flights_ratio = join_flights()
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        small = _latest(Path(folder, "small"), events // 5, 10, feast_python)
-        large = _latest(Path(folder, "large"), events, 5, feast_python)
+        small = _measure_latest(Path(folder, "small"), events // 5, 10, feast_python)
+        large = _measure_latest(Path(folder, "large"), events, 5, feast_python)
         windowed_input = write_input(
-            Path(folder, "windowed"), events, events // 10, keys=events // _MANY
+            Path(folder, "windowed"), events, events // 10, keys=events // _MANY_PER_KEY
         )
         windowed = _compare_with_duckdb(windowed_input, "windowed")
     ours = large["tondo"]
@@ -73,7 +73,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "small_peak_memory_bytes": small["tondo"]["peak_memory_bytes"],
             "duckdb_peak_memory_bytes": large["duckdb"]["peak_memory_bytes"],
             "windowed_peak_memory_bytes": windowed["tondo"]["peak_memory_bytes"],
-            "windowed_features": len(plan_of("windowed").outputs),
+            "windowed_features": len(plan_for_task("windowed").outputs),
             **_seconds("", large),
             **_seconds("small_", small),
             **_seconds("windowed_", windowed),
@@ -91,10 +91,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _latest(folder: Path, events: int, events_per_row: int, feast_python: str) -> dict[str, Json]:
+def _measure_latest(
+    folder: Path, events: int, events_per_row: int, feast_python: str
+) -> dict[str, Json]:
     """Benchmarks a latest-value join on five columns, with few events per key."""
-    data = write_input(folder, events, events // events_per_row, keys=events // _FEW)
-    results = _compare_with_duckdb(data, "latest", allowed=_TIES)
+    data = write_input(folder, events, events // events_per_row, keys=events // _FEW_PER_KEY)
+    results = _compare_with_duckdb(data, "latest", allowed=_MAX_TIE_FRACTION)
     if feast_python:
         command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
         results["feast"] = run_engine("Feast", command)
@@ -107,7 +109,7 @@ def _compare_with_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> di
     for engine, join in {"tondo": _join, "duckdb": _join_in_sql}.items():
         files[engine] = data.folder / f"{engine}.parquet"
         results[engine] = in_new_process(join, data, task, files[engine])
-    names = [output.column for output in plan_of(task).outputs]
+    names = [output.column for output in plan_for_task(task).outputs]
     ours = pq.read_table(files["tondo"], columns=names)
     theirs = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
     for name in names:
@@ -117,22 +119,22 @@ def _compare_with_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> di
 
 def _join(data: JoinInput, task: str, out: Path) -> Json:
     """Runs Tondo's join locally, like ``tondo features join`` without a cluster."""
-    plan = plan_of(task)
-    return _cost(lambda: join_local(plan, data.lake, data.spine, out, time_column="t"))
+    plan = plan_for_task(task)
+    return _measure_join(lambda: join_local(plan, data.lake, data.spine, out, time_column="t"))
 
 
 def _join_in_sql(data: JoinInput, task: str, out: Path) -> Json:
     """Runs the point-in-time join in DuckDB on all cores."""
     sql = _windowed_sql(data) if task == "windowed" else _latest_sql(data)
     with duckdb.connect() as connection:
-        return _cost(
+        return _measure_join(
             lambda: connection.execute(
                 f"copy ({sql}) to '{out}' (format parquet, compression zstd)"
             )
         )
 
 
-def _cost(join: Callable[[], object]) -> Json:
+def _measure_join(join: Callable[[], object]) -> Json:
     cost = measure(join)[1]
     return {"seconds": cost.seconds, "peak_memory_bytes": cost.added_memory_bytes}
 

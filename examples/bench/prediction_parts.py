@@ -22,7 +22,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tondo.app.errors import Unavailable
-from tondo.examples.bench.cpu import Group, cost
+from tondo.examples.bench.cpu import Group, measure_cpu
 from tondo.examples.bench.load import MAX_CONNECTIONS, OpenLoop, Target, open_loop, saturate
 from tondo.examples.bench.report import Json
 from tondo.serving.capacity.busy import BUSY
@@ -36,7 +36,7 @@ _RATE = 200
 """Samples per second for each process."""
 _ROUNDS = 15
 
-_PARTS: Mapping[str, str] = {
+_COMPONENTS: Mapping[str, str] = {
     "serving/web/response_buffering.py": "send the response",
     "serving/web/short_requests.py": "HTTP",
     "uvicorn/": "HTTP",
@@ -53,7 +53,7 @@ _PARTS: Mapping[str, str] = {
     "serving/": "routing, key, answer",
 }
 """Maps source paths to components. The first match wins."""
-_REST = "event loop, network, Ray"
+_OTHER_COMPONENT = "event loop, network, Ray"
 
 
 def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
@@ -65,7 +65,7 @@ def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-profile-") as folder:
         files = {process.pid: Path(folder, str(process.pid)) for process in replicas}
         profilers = [_start_profiler(pid, file) for pid, file in files.items()]
-        usage = cost(lambda: open_loop(client, target, load), groups)
+        usage = measure_cpu(lambda: open_loop(client, target, load), groups)
         for profiler in profilers:
             profiler.wait()
         profiles = [file.read_text() for file in files.values() if file.exists()]
@@ -78,11 +78,11 @@ def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
         "cpu_us_per_prediction": round(total + proxy, 1),
         "haproxy_cpu_us": proxy,
         "replicas_cpu_us": total,
-        "by_part": by_part("".join(profiles).splitlines(), total),
+        "by_part": split_by_component("".join(profiles).splitlines(), total),
     }
 
 
-def by_part(stacks: Iterable[str], total: float) -> dict[str, float]:
+def split_by_component(stacks: Iterable[str], total: float) -> dict[str, float]:
     """Splits ``total`` across components in proportion to their samples, largest first.
 
     ``stacks`` uses the folded format: frames from outermost to innermost, then a sample count.
@@ -90,18 +90,18 @@ def by_part(stacks: Iterable[str], total: float) -> dict[str, float]:
     counts = Counter[str]()
     for line in stacks:
         stack, _, samples = line.rpartition(" ")
-        counts[_part(stack.split(";"))] += int(samples)
+        counts[_find_component(stack.split(";"))] += int(samples)
     per_sample = total / max(counts.total(), 1)
     return {part: round(samples * per_sample, 1) for part, samples in counts.most_common()}
 
 
-def _part(frames: list[str]) -> str:
+def _find_component(frames: list[str]) -> str:
     """Returns the component of the innermost frame that matches a known path."""
     for frame in reversed(frames):
-        for path, part in _PARTS.items():
+        for path, part in _COMPONENTS.items():
             if path in frame:
                 return part
-    return _REST
+    return _OTHER_COMPONENT
 
 
 def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
@@ -118,10 +118,10 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
 
 def steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
     """Returns the microseconds per request for each step; ``handler`` is the total."""
-    return asyncio.run(_steps(app, model, target))  # the handler requires an event loop
+    return asyncio.run(_time_steps(app, model, target))  # the handler requires an event loop
 
 
-async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+async def _time_steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
     now, plan = time.time_ns() // 1_000, model.plan
 
     def prepare(rows: Sequence[Any]) -> Any:
@@ -131,21 +131,21 @@ async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict
     inputs = [(plan.rows(request), [request.at or now]) for request in requests]
     features = [model.reader.read(*each) for each in inputs]
     times = {
-        "read the request": await _mean(
+        "read the request": await _time_step(
             lambda body: plan.rows(read_request(parse_json(body))), target.bodies
         ),
-        "features": await _mean(lambda each: model.reader.read(*each), inputs),
-        "matrix": await _mean(prepare, features),
-        "model": await _mean(
+        "features": await _time_step(lambda each: model.reader.read(*each), inputs),
+        "matrix": await _time_step(prepare, features),
+        "model": await _time_step(
             lambda matrix: model.runtime.predict(matrix).tolist(), [*map(prepare, features)]
         ),
     }
-    handler = await _mean(lambda body: _call_handler(app, target, body), target.bodies)
+    handler = await _time_step(lambda body: _call_handler(app, target, body), target.bodies)
     times["the rest: routing, key, log, metrics, answer"] = handler - sum(times.values())
     return {name: round(us, 1) for name, us in (times | {"handler": handler}).items()}
 
 
-async def _mean(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
+async def _time_step(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
     """Returns the mean time per input (µs), using each input's fastest round.
 
     Yields to the event loop before each call, so that the handler does not have to yield while it

@@ -17,7 +17,7 @@ from tondo.app.errors import Unavailable
 from tondo.examples.bench.report import Json
 
 HOST = "127.0.0.1"
-_START_S = 120.0
+_START_TIMEOUT_S = 120.0
 _NOT_READY = (404, 503)
 """Statuses returned while Ray Serve is starting or a replica is loading models."""
 
@@ -33,7 +33,7 @@ def run_server(command: Sequence[str], url: str, **variables: str) -> Iterator[p
         command, env=base_env | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
-        deadline = time.monotonic() + _START_S
+        deadline = time.monotonic() + _START_TIMEOUT_S
         while not _is_ready(url):
             if time.monotonic() > deadline or process.poll() is not None:
                 hint = f"To see the error, run: {' '.join(command)}"

@@ -13,7 +13,7 @@ from pathlib import Path
 import orjson
 import psutil
 
-from tondo.examples.bench.cpu import cost
+from tondo.examples.bench.cpu import measure_cpu
 from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturate, under_load
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_replicas import replica, write_installation
@@ -24,13 +24,13 @@ _ROUNDS = 5
 """The number of rounds. Several are needed because one stall can double a round's p99."""
 _MAX_FLOOD_S = 600.0
 """The maximum flood duration. The benchmark normally stops the flood much earlier."""
-_COUNTS = (1, 2, 4)
+_REPLICA_COUNTS = (1, 2, 4)
 _UTILIZATION = 0.15
 """Load as a fraction of capacity, so four replicas and their clients fit on two cores."""
 
 
 @dataclass(frozen=True, slots=True)
-class Tiers:
+class TierTargets:
     """Load test targets: single rows for tier 1 and batches for tier 4."""
 
     first: Target
@@ -38,7 +38,7 @@ class Tiers:
 
 
 @contextmanager
-def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
+def two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     """Runs a replica for each tier on one installation, with ``rows`` per batch.
 
     The tier 4 replica runs at a lower priority.
@@ -47,13 +47,13 @@ def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
     single = [orjson.dumps({"entities": row}) for row in entities]
     batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
     with replica(folder) as first, replica(folder, "nice", "-n", "10") as fourth:
-        yield Tiers(
+        yield TierTargets(
             Target(f"{first}/v1/models/tier-1/predict", single),
             Target(f"{fourth}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
         )
 
 
-def flood(client: Path, tiers: Tiers, requests: int) -> Json:
+def flood(client: Path, tiers: TierTargets, requests: int) -> Json:
     """Measures tier 1 p99 latency with and without a flood of tier 4 batches.
 
     Tier 1 receives single-row requests at half its capacity. In alternate runs, tier 4 also
@@ -94,14 +94,14 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
     bodies = [orjson.dumps({"entities": row}) for row in write_installation(folder)]
     values: dict[str, float] = {}
     load: OpenLoop | None = None
-    for count in _COUNTS:
+    for count in _REPLICA_COUNTS:
         with ExitStack() as stack:
             urls = [stack.enter_context(replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
             targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
             warm = [saturate(client, each, requests // 4, 8) for each in targets]
             load = load or OpenLoop(_UTILIZATION * warm[0]["requests_per_s"], requests)
-            usage = cost(partial(_load_all, client, targets, load), {"replicas": group})
+            usage = measure_cpu(partial(_load_all, client, targets, load), {"replicas": group})
         values[f"cpu_us_with_{count}_replicas"] = usage.us_per_request("replicas")
     return values
 

@@ -16,7 +16,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.examples.bench.cpu import Group, cost
+from tondo.examples.bench.cpu import Group, measure_cpu
 from tondo.examples.bench.load import Target, saturate
 from tondo.examples.bench.report import Json
 
@@ -31,7 +31,7 @@ def measure_formats(
     """Returns rows per CPU second for each format, plus the number of failed requests."""
     values: Json = {"rows_errors": 0}
     for name, target in targets.items():
-        usage = cost(partial(saturate, client, target, requests, 1), {"server": group})
+        usage = measure_cpu(partial(saturate, client, target, requests, 1), {"server": group})
         errors = usage.measured["errors"]
         rows = ROWS * (usage.measured["requests"] - errors)
         values[f"rows_per_s_{name}"] = round(rows / max(usage.cpu_s["server"], _TICK_S))
@@ -58,7 +58,7 @@ def infer_targets(
     return {
         "json": Target(url, [text], key),
         "tensors": Target(url, [head + rows.tobytes()], key, "application/octet-stream", [length]),
-        "arrow": Target(url, [_stream(table)], key, _ARROW),
+        "arrow": Target(url, [_to_arrow_ipc(table)], key, _ARROW),
     }
 
 
@@ -71,11 +71,13 @@ def predict_targets(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -
     table = pa.Table.from_pylist([row["entities"] | row["request"] for row in rows])
     return {
         "predict_json": Target(url, [orjson.dumps({"rows": rows, **at})], key),
-        "predict_arrow": Target(url, [_stream(table.replace_schema_metadata(at))], key, _ARROW),
+        "predict_arrow": Target(
+            url, [_to_arrow_ipc(table.replace_schema_metadata(at))], key, _ARROW
+        ),
     }
 
 
-def _stream(table: pa.Table) -> bytes:
+def _to_arrow_ipc(table: pa.Table) -> bytes:
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, table.schema) as stream:
         stream.write_table(table)

@@ -26,7 +26,13 @@ from tondo.app.installation.postgres import PostgresSchema
 from tondo.app.installation.settings import StateSettings
 from tondo.examples.bench import gallery
 from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
-from tondo.examples.bench.synthetic_events import SEED, SOURCE, JoinInput, plan_of, write_input
+from tondo.examples.bench.synthetic_events import (
+    SEED,
+    SOURCE,
+    JoinInput,
+    plan_for_task,
+    write_input,
+)
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
@@ -40,10 +46,10 @@ from tondo.features.system.storage import open_storage
 from tondo.training.gallery.sql import SqlGallery
 
 EVENTS = 10_000_000
-_PER_KEY = 10
+_EVENTS_PER_KEY = 10
 _WORKERS = (1, 2, 4)
 _SNAPSHOT_COUNTS = (10, 1_000)
-_LANDINGS = 10
+_TIMED_COMMITS = 10
 _TABLE = TableSpec("lake.landed", pa.schema([("k", pa.string())]), "k", 4, ("k",))
 _OBJECT_STORE_BYTES = 200_000_000
 _VERSIONS, _READS, _ROUNDS = 2_000, 1_000, 3
@@ -64,8 +70,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         if settings.storage.url:
             servers |= _time_storage_join(settings.storage.url, small)
         if settings.state.url:
-            servers |= _registry_on_server(settings.state)
-        landings = _landings(
+            servers |= _measure_postgres_registry(settings.state)
+        landings = _measure_commits(
             Path(folder, "lake"),
             max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENTS),
         )
@@ -97,7 +103,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def _input(folder: Path, events: int) -> JoinInput:
-    return write_input(folder, events, events // 5, keys=events // _PER_KEY)
+    return write_input(folder, events, events // 5, keys=events // _EVENTS_PER_KEY)
 
 
 def _measure_on_ray(data: JoinInput, workers: int) -> Json:
@@ -118,7 +124,7 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
         log_to_driver=False,
         object_store_memory=_OBJECT_STORE_BYTES,
     )
-    plan, now = plan_of("latest"), SystemClock().now()
+    plan, now = plan_for_task("latest"), SystemClock().now()
     store = LmdbStore(data.folder / f"on-{workers}")
     tasks: dict[str, Callable[[], object]] = {
         "join": partial(
@@ -132,14 +138,14 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
     }  # fmt: skip
     values = {}
     for name, work in tasks.items():
-        cost = measure(work, _largest_worker, interval_s=0.1)[1]
+        cost = measure(work, _max_worker_memory, interval_s=0.1)[1]
         values[f"{name}_seconds"] = round(cost.seconds, 2)
         values[f"{name}_memory_bytes"] = cost.peak_memory_bytes
     ray.shutdown()
     return values
 
 
-def _largest_worker() -> int:
+def _max_worker_memory() -> int:
     """Returns the largest private memory size of any Ray worker, in bytes."""
     sizes = [0]
     for process in psutil.Process().children(recursive=True):
@@ -150,26 +156,26 @@ def _largest_worker() -> int:
     return max(sizes)
 
 
-def _landings(folder: Path, snapshots: int) -> Json:
+def _measure_commits(folder: Path, snapshots: int) -> Json:
     """Measures commit latency with few and with many retained snapshots."""
     lake = IcebergLake(folder)
     lake.create(_TABLE)
     rows = pa.table({"k": ["a", "b"]}, schema=_TABLE.schema)
     times = []
-    for _ in range(snapshots + _LANDINGS):
+    for _ in range(snapshots + _TIMED_COMMITS):
         append = partial(lake.append, _TABLE.name, rows, digest=str(uuid.uuid4()))
         times.append(1_000 * _seconds(append))
-    few = slice(_SNAPSHOT_COUNTS[0], _SNAPSHOT_COUNTS[0] + _LANDINGS)
+    few = slice(_SNAPSHOT_COUNTS[0], _SNAPSHOT_COUNTS[0] + _TIMED_COMMITS)
     return {
         "snapshots_kept": snapshots,
         "landing_ms_few": round(median(times[few]), 2),
-        "landing_ms_many": round(median(times[-_LANDINGS:]), 2),
+        "landing_ms_many": round(median(times[-_TIMED_COMMITS:]), 2),
     }
 
 
 def _time_storage_join(url: str, data: JoinInput) -> Json:
     """Times a join from local disk and from a temporary copy in object storage."""
-    name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_of("latest")
+    name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_for_task("latest")
     remote_lake = IcebergLake(LakeLocation(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
     times: dict[str, list[float]] = {"disk": [], "storage": []}
     try:
@@ -184,7 +190,7 @@ def _time_storage_join(url: str, data: JoinInput) -> Json:
     return {f"join_seconds_{kind}": round(median(samples), 2) for kind, samples in times.items()}
 
 
-def _registry_on_server(settings: StateSettings) -> Json:
+def _measure_postgres_registry(settings: StateSettings) -> Json:
     """Measures registry write rate and read latency in temporary PostgreSQL schemas."""
     catalog_db, registry_db = (
         PostgresSchema(settings.url, f"tondo_bench_{name}", settings.password_file)

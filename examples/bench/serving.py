@@ -25,7 +25,7 @@ from tondo.app.cluster.service.replica import make_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.replica import NoExporter
-from tondo.examples.bench.cpu import Group, cost, serving_processes
+from tondo.examples.bench.cpu import Group, measure_cpu, serving_processes
 from tondo.examples.bench.deployed import deployed_target, running_cluster
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
@@ -65,7 +65,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     scale = min(1.0, requests / REQUESTS)
     p99_requests = max(2_000, round(scale * 5_000))
     cluster = running_cluster(platform)
-    package, ours = _champion(platform), deployed_target(platform)
+    package, ours = _load_champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         client = build_client(folder)
@@ -101,7 +101,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "many_models": multi_model["models"],
             "many_models_p95_ms": multi_model["p95_ms"],
             "cold_load_p99_ms": multi_model["cold_p99_ms"],
-            "steps_us": _steps(platform, ours),
+            "steps_us": _time_steps(platform, ours),
         },
         ratios={
             **_ratios(loops),
@@ -204,11 +204,11 @@ def measure_sustained_load(
     The peak is measured with ``requests // part`` requests. ``groups`` lists the server's
     processes.
     """
-    full = cost(lambda: saturate(client, target, requests // part, MAX_CONNECTIONS), groups)
+    full = measure_cpu(lambda: saturate(client, target, requests // part, MAX_CONNECTIONS), groups)
     rate = full.measured["requests_per_s"] / 2
-    steal_s = _stolen_s()
+    steal_s = _steal_time_s()
     half = open_loop(client, target, OpenLoop(rate, requests))
-    steal_s = _stolen_s() - steal_s
+    steal_s = _steal_time_s() - steal_s
     cpu_us = {name: full.us_per_request(name) for name in groups}
     return {
         "open_loop_requests": half["requests"],
@@ -221,7 +221,7 @@ def measure_sustained_load(
     }
 
 
-def _stolen_s() -> float:
+def _steal_time_s() -> float:
     """Returns this virtual machine's CPU steal time since boot, in seconds.
 
     High steal time makes tail latencies unreliable.
@@ -256,7 +256,7 @@ def _batch_targets(package: Package, ours: Target) -> dict[str, Target]:
     )
 
 
-def _steps(platform: Platform, target: Target) -> Json:
+def _time_steps(platform: Platform, target: Target) -> Json:
     """Times each step of request handling, using an in-process replica."""
     replica = make_replica(platform, NoExporter())  # not started: it writes no log
     state = load_state(replica.state_file)
@@ -266,7 +266,7 @@ def _steps(platform: Platform, target: Target) -> Json:
     return steps(replica.app, replica.predictor.model(FAMILY), target)
 
 
-def _champion(platform: Platform) -> Package:
+def _load_champion(platform: Platform) -> Package:
     with platform.gallery() as gallery:
         try:
             version = gallery.get(FAMILY, CHAMPION)

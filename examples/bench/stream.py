@@ -33,7 +33,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform, kafka_log
 from tondo.examples.bench.report import Json, ResourceUsage, measure, report, resolve_size
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
-from tondo.examples.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
+from tondo.examples.bench.synthetic_topic import MemoryTopicReader, PaymentsRegistry, encoders
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import tile_updates
 from tondo.features.batch.view_test import events_table
@@ -59,7 +59,7 @@ EVENTS = 200_000
 ENTITIES = 1_000
 RATE = 10_000
 """Events/s for the freshness measurement: half of a worker's target of 20,000."""
-_BATCH_S, _START_S = 0.02, 300
+_BATCH_S, _START_TIMEOUT_S = 0.02, 300
 OpenLog = Callable[[], Any]
 
 
@@ -69,7 +69,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     payments = Payments(SystemClock(), min(ENTITIES, events // 10))
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
-        log_kind, log, open_log = stack.enter_context(_log(platform, root))
+        log_kind, log, open_log = stack.enter_context(_temporary_log(platform, root))
         worker = BenchWorker(root / "json", log, payments, pause_s)
         from_json = worker.catch_up(payments.rows(events))
         topics = {
@@ -79,7 +79,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         delays_ms = worker.freshness(payments, min(events, 5 * RATE))
         cells, state = worker.sizes()
         worker.close()
-        from_arrow = _arrow(root / "arrow", payments, events, pause_s)
+        from_arrow = _measure_arrow(root / "arrow", payments, events, pause_s)
         bare, avro_s = _measure_baseline(payments.rows(events)), topics.get("avro")
     return report(
         "stream",
@@ -132,7 +132,7 @@ class BenchWorker:
         view: FeatureView = VIEW,
         joined: JoinedSourceData | None = None,
     ) -> None:
-        self._log, self._store = log, _store(folder / "online", payments.version(view))
+        self._log, self._store = log, _create_store(folder / "online", payments.version(view))
         self._pause_s, self._thresholds = pause_s, gc.get_threshold()
         gc.set_threshold(GC_THRESHOLD)
         self._checkpoint = Checkpoint(folder / "checkpoint")
@@ -155,7 +155,7 @@ class BenchWorker:
         log: Any = self._log
         end, context = log.end(0) + len(rows), get_context("spawn")
         log.close()  # so that the other process can append
-        ready = context.Barrier(2, timeout=_START_S)
+        ready = context.Barrier(2, timeout=_START_TIMEOUT_S)
         copier = context.Process(target=_copy, args=(rows, format, open_log, ready), daemon=True)
         copier.start()
         ready.wait()
@@ -223,9 +223,9 @@ class BenchWorker:
 
 def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
     """Encodes rows as topic messages and copies them to the log, like TopicCopier."""
-    messages, log = Messages(rows, encoders()[format]), open_log()
+    messages, log = MemoryTopicReader(rows, encoders()[format]), open_log()
     convert = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
-    convert(Messages(rows[:1], encoders()[format]).read(1, 0))  # triggers lazy imports
+    convert(MemoryTopicReader(rows[:1], encoders()[format]).read(1, 0))  # triggers lazy imports
     log.append(0, rows[:1])  # hides the position of an earlier run
     history = TopicHistory(TOPIC, 0, MemoryLake(), SystemClock())
     gc.set_threshold(GC_THRESHOLD)
@@ -236,10 +236,10 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
             feed.step()
 
 
-def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> ResourceUsage:
+def _measure_arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> ResourceUsage:
     """Times the processing of Arrow blocks into the online store and the checkpoint."""
     version, algebra = payments.version(), ViewAlgebra(VIEW)
-    store = _store(folder / "online", version)
+    store = _create_store(folder / "online", version)
     with Checkpoint(folder / "checkpoint") as checkpoint:
         generation = Generation(GenerationProgress(version, None, version.cut), algebra, checkpoint)
 
@@ -283,7 +283,7 @@ def _measure_baseline(rows: Rows) -> ResourceUsage:
     return measure(loop)[1]
 
 
-def _store(folder: Path, version: Version) -> LmdbStore:
+def _create_store(folder: Path, version: Version) -> LmdbStore:
     store = LmdbStore(folder)
     store.write_tail(version, [])
     store.publish(version)
@@ -291,7 +291,7 @@ def _store(folder: Path, version: Version) -> LmdbStore:
 
 
 @contextmanager
-def _log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
+def _temporary_log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
     """Opens a temporary single-partition log and yields (description, log, log factory)."""
     settings = platform.settings.stream
     if settings.log != "kafka":

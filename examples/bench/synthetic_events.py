@@ -76,7 +76,7 @@ def _keys_and_times(random: np.random.Generator, size: int, keys: int) -> dict[s
     }
 
 
-def plan_of(task: str) -> ServicePlan:
+def plan_for_task(task: str) -> ServicePlan:
     """Returns the service plan for the ``latest`` or ``windowed`` task."""
     if task == "latest":
         features, hop = {name: last(col(name)) for name in COLUMNS}, None

@@ -42,7 +42,7 @@ def flights_plan(views: int | None = None) -> ServicePlan:
     return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored))
 
 
-def fifty_plan() -> ServicePlan:
+def card_features_plan() -> ServicePlan:
     """Returns a plan with 50 card features, half of them windowed."""
     features: dict[str, Aggregation] = {}
     for name, aggregation in AGGREGATIONS.items():
@@ -73,7 +73,7 @@ def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
 def request_rows(plan: ServicePlan, rows: int) -> list[dict[str, Any]]:
     """Generates request rows with random keys, including some unknown entities."""
     random = np.random.default_rng(SEED + 1)
-    columns = {name: _names(random, name, rows) for name in plan.key_columns}
+    columns = {name: _random_keys(random, name, rows) for name in plan.key_columns}
     return [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
 
 
@@ -89,11 +89,11 @@ def random_events(source: Source, events: int, now: int) -> pa.Table:
         elif dtype == "float":
             columns[name] = pa.array(np.round(random.gamma(2.0, 10.0, events), 1))
         else:
-            columns[name] = pa.array(_names(random, name, events))
+            columns[name] = pa.array(_random_keys(random, name, events))
     return pa.table(columns)
 
 
-def _names(random: np.random.Generator, name: str, size: int) -> list[str]:
+def _random_keys(random: np.random.Generator, name: str, size: int) -> list[str]:
     entities = _ENTITIES.get(name)
     numbers: Sequence[int] = range(size)
     if entities is not None:

@@ -14,7 +14,7 @@ from tondo.features.online.store import Version
 from tondo.features.system.clock import Clock
 
 SEED = 2013
-_HISTORY = 40
+_HISTORY_EVENTS = 40
 """Events per entity in the previous day, so that the windows are full."""
 _DAY_US, _LATE_US = 86_400_000_000, 5_000_000
 
@@ -56,7 +56,7 @@ class Payments:
 
     def history(self) -> Rows:
         """Generates payments for the last 24 hours."""
-        return self.rows(_HISTORY * self.entities, _DAY_US)
+        return self.rows(_HISTORY_EVENTS * self.entities, _DAY_US)
 
     def version(self, view: FeatureView = VIEW) -> Version:
         """Returns an online version of ``view`` whose cut is the current time."""

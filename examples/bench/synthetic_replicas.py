@@ -69,7 +69,9 @@ def write_model(folder: Path, plan: ServicePlan) -> Package:
     random = np.random.default_rng(_SEED)
     rows = pa.table(
         {
-            output.column: pa.array(_values(random, output.dtype)).cast(to_arrow(output.dtype))
+            output.column: pa.array(_random_values(random, output.dtype)).cast(
+                to_arrow(output.dtype)
+            )
             for output in plan.outputs
         }
     )
@@ -92,7 +94,7 @@ def write_model(folder: Path, plan: ServicePlan) -> Package:
     return write_package(folder, content)
 
 
-def _values(random: np.random.Generator, dtype: str) -> list[object]:
+def _random_values(random: np.random.Generator, dtype: str) -> list[object]:
     numbers = random.gamma(2.0, 10.0, _ROWS)
     if dtype == "str":
         return [f"name-{int(number)}" for number in numbers]

@@ -20,7 +20,7 @@ _MICROS = {"type": "long", "logicalType": "timestamp-micros"}
 _TYPES = {"card": "string", "amount": "double", "at": _MICROS}
 _FIELDS = [{"name": name, "type": kind} for name, kind in _TYPES.items()]
 _SCHEMA = {"type": "record", "name": "Tap", "fields": _FIELDS}
-_FIRST_SCHEMA = b"\0\0\0\0\1"
+_SCHEMA_ID_HEADER = b"\0\0\0\0\1"
 
 
 def encoders() -> dict[str, Encode]:
@@ -33,7 +33,7 @@ def encoders() -> dict[str, Encode]:
 
     def avro(row: dict[str, Any]) -> bytes:
         schemaless_writer(buffer := BytesIO(), schema, row)
-        return _FIRST_SCHEMA + buffer.getvalue()
+        return _SCHEMA_ID_HEADER + buffer.getvalue()
 
     return {"json": orjson.dumps, "avro": avro}
 
@@ -48,7 +48,7 @@ class PaymentsRegistry(Registry):
         return Schema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
 
 
-class Messages(FeedReader):
+class MemoryTopicReader(FeedReader):
     """An in-memory topic reader that starts after the topic's history."""
 
     def __init__(self, rows: Rows, encode: Encode) -> None:

@@ -50,7 +50,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     baselines = ["XGBoost in one process on the same files, the same rounds and threads"]
     with tempfile.TemporaryDirectory(dir=root) as scratch:
         folder = Path(scratch)
-        job, runs = _job(folder, rows), folder / "runs"
+        job, runs = _create_job(folder, rows), folder / "runs"
         ours, plain = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
         two_cores = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
@@ -74,7 +74,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             ratios["network_speed_vs_plain_loop"] = speed / plain_speed
             baselines.append("a plain loop in PyTorch")
         if not is_missing("optuna"):
-            job = _job(folder, min(rows, SEARCH_ROWS))
+            job = _create_job(folder, min(rows, SEARCH_ROWS))
             search = compare_search(job, folder / "search")
             slow = compare_slow_search(job, folder / "slow")
             values |= search | slow
@@ -92,7 +92,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _job(folder: Path, rows: int) -> TrainingJob:
+def _create_job(folder: Path, rows: int) -> TrainingJob:
     """Creates a binary classification training job with synthetic data."""
     random = np.random.default_rng(SEED)
     paths = {}

@@ -38,25 +38,25 @@ def compare_network(job: TrainingJob) -> tuple[int, int]:
 
     job = replace(job, parameters={}, rounds=_EPOCHS, early_stopping=0, report_every=_EPOCHS)
     rows = _EPOCHS * len(read_split(job.train)[1])
-    _plain_network(replace(job, rounds=1))  # warm up: PyTorch loads many modules lazily
+    _train_plain_network(replace(job, rounds=1))  # warm up: PyTorch loads many modules lazily
     ours = plain = 0.0
     for _ in range(_REPEATS):
         started = time.perf_counter()
         TorchTrainer().fit(job, silent)
         fit_end = time.perf_counter()
-        _plain_network(job)
+        _train_plain_network(job)
         ours = max(ours, rows / (fit_end - started))
         plain = max(plain, rows / (time.perf_counter() - fit_end))
     return round(ours), round(plain)
 
 
-def _plain_network(job: TrainingJob) -> None:
+def _train_plain_network(job: TrainingJob) -> None:
     import torch
     from torch import nn
 
-    from tondo.training.trainers.settings import settings_of
+    from tondo.training.trainers.settings import resolve_network_settings
 
-    settings = settings_of(job.name, "torch", {})
+    settings = resolve_network_settings(job.name, "torch", {})
     torch.set_num_threads(job.threads)
     torch.manual_seed(job.seed)
     (matrix, label), (validation, _) = read_split(job.train), read_split(job.validate)
@@ -90,7 +90,7 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     started = time.perf_counter()
     search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
     search_end = time.perf_counter()
-    _plain_search(job)
+    _run_plain_search(job)
     plain = time.perf_counter() - search_end
     return {
         "search_s": round(search_end - started, 3),
@@ -123,7 +123,7 @@ def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
     }
 
 
-def _plain_search(job: TrainingJob) -> None:
+def _run_plain_search(job: TrainingJob) -> None:
     import optuna
 
     optuna.logging.set_verbosity(optuna.logging.WARNING)

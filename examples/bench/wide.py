@@ -32,11 +32,11 @@ from tondo.features.online.materialize import materialize
 
 EVENTS = 17_000
 SEED = 0
-_PER_ENTITY = 5
+_EVENTS_PER_ENTITY = 5
 _COLUMNS = [f"x{number}" for number in range(50)]
 _DAYS = (1, 7, 30, 90)
 _END = days(_DAYS[-1])
-_KINDS = ("sum", "mean", "min", "max", "stddev")
+_AGGREGATIONS = ("sum", "mean", "min", "max", "stddev")
 
 SOURCE = Source("events", table="lake.events", event_time="t",
                 schema={"k": int, "t": "time", **dict.fromkeys(_COLUMNS, float)})  # fmt: skip
@@ -47,7 +47,7 @@ VIEW = FeatureView(
     features={
         f"{name}_{kind}_{length}d": getattr(aggregations, kind)(col(name)).over(days(length))
         for name in _COLUMNS
-        for kind in _KINDS
+        for kind in _AGGREGATIONS
         for length in _DAYS
     },
 )
@@ -79,7 +79,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 def _write_input(folder: Path, events: int) -> None:
     random = np.random.default_rng(SEED)
     times = pa.array(random.integers(0, _END, events), pa.timestamp("us", tz="UTC"))
-    spine = {"k": random.integers(0, events // _PER_ENTITY, events), "t": times}
+    spine = {"k": random.integers(0, events // _EVENTS_PER_ENTITY, events), "t": times}
     values = {name: random.normal(size=events) for name in _COLUMNS}
     pq.write_table(pa.table(spine), folder / "spine.parquet")
     pq.write_table(pa.table(spine | values), folder / "events.parquet")

@@ -20,7 +20,7 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import format_time
-from tondo.examples.bench.models import OVERCOMMIT, ManyModels
+from tondo.examples.bench.models import OVERCOMMIT, MultiModelReplica
 from tondo.examples.bench.report import Json, measure, report, resolve_size
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, Payments
@@ -44,11 +44,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Writes ``size`` events and ``size`` predictions. Raises BadInput for fewer than 1,000."""
     count = resolve_size(size, COUNT, 1_000)
     with TemporaryDirectory(prefix="tondo-bench-") as folder:
-        events = _events(_create_installation(platform, Path(folder) / "home"), count)
-        unbatched = _events(
+        events = _measure_event_writes(_create_installation(platform, Path(folder) / "home"), count)
+        unbatched = _measure_event_writes(
             _create_installation(platform, Path(folder) / "alone"), count // BATCH_SIZE, 1
         )
-        predictions = _predictions(Path(folder), count)
+        predictions = _measure_prediction_writes(Path(folder), count)
     return report(
         "writers",
         seed=SEED,
@@ -77,7 +77,9 @@ def _create_installation(platform: Platform, home: Path) -> Platform:
     return installation
 
 
-def _events(platform: Platform, count: int, batch_size: int = BATCH_SIZE) -> WriteCost:
+def _measure_event_writes(
+    platform: Platform, count: int, batch_size: int = BATCH_SIZE
+) -> WriteCost:
     payments = Payments(SystemClock(), BATCH_SIZE).rows(count)
     rows = [row | {"at": format_time(row["at"])} for row in payments]
     bodies = [orjson.dumps(rows[at : at + batch_size]) for at in range(0, count, batch_size)]
@@ -88,9 +90,9 @@ def _events(platform: Platform, count: int, batch_size: int = BATCH_SIZE) -> Wri
     return WriteCost(1e6 * cost.cpu_s / count, size / (count + batch_size))
 
 
-def _predictions(folder: Path, count: int) -> WriteCost:
+def _measure_prediction_writes(folder: Path, count: int) -> WriteCost:
     spool, log = folder / "spool", BufferedLog(SpoolSink(folder / "spool"))
-    replica = ManyModels(folder, OVERCOMMIT, log)  # only one model fits in memory
+    replica = MultiModelReplica(folder, OVERCOMMIT, log)  # only one model fits in memory
     replica.start()
     rows = request_rows(flights_plan(), count)
 

@@ -42,13 +42,13 @@ class CacheUsage(Result):
         return (*rounds, *(f"{cache} never answered" for cache in self.idle))
 
 
-def shares_caches(stage: DemoContext) -> bool:
+def has_shared_cache(stage: DemoContext) -> bool:
     """Returns whether a shared cache (Redis or cache actors) is configured."""
     online = stage.platform.settings.online
     return bool(online.cache_redis_url or online.cache_actors)
 
 
-def use_caches(stage: DemoContext, period: Period) -> CacheUsage:
+def exercise_caches(stage: DemoContext, period: Period) -> CacheUsage:
     """Sends the same requests in several rounds and counts the hits in each cache tier."""
     online, redis = stage.platform.settings.online, stage.platform.shared_cache()
     bodies, end = first_requests(stage, period, _REQUESTS, period.end), period.end

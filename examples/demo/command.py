@@ -38,7 +38,7 @@ def demo(
             quick=quick,
             retrains=retrain,
         )
-    show_one(report.data(), output, lambda: _text(report))
+    show_one(report.data(), output, lambda: _format_report(report))
     note(f"Also written: {platform().home.reports}/demo.md, demo.json")
     raise typer.Exit(0 if report.held else 1)
 
@@ -49,7 +49,7 @@ def _print_step(step: Step) -> None:
     note(step_line(step))
 
 
-def _text(report: Report) -> str:
+def _format_report(report: Report) -> str:
     from tondo.examples.demo.report import as_lines, as_table
 
     if sys.stdout.isatty():

@@ -60,7 +60,7 @@ class IngestStepResult(Result):
         return (added, tables, *rejected)
 
 
-def define(stage: DemoContext) -> ApplyStepResult:
+def apply_definitions(stage: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
     project = load_path(PROJECT)
     arguments = apply_arguments(project.resources, [project.project])

@@ -22,7 +22,7 @@ BASELINES = {
     ),
 }
 """Maps each feature service to its request-only baseline and a label for the report."""
-_GOAL_S = 20.0
+_OVERHEAD_GOAL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +75,10 @@ class CompareStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """A report line with both training times and the Ray Train overhead."""
         overhead = self.ray_seconds - self.plain_seconds
-        goal = "within" if overhead <= _GOAL_S else "beyond"
+        goal = "within" if overhead <= _OVERHEAD_GOAL_S else "beyond"
         return (
             f"XGBoost on Ray Train {self.ray_seconds:.1f} s, plain {self.plain_seconds:.1f} s: "
-            f"{overhead:+.1f} s, {goal} the goal of {_GOAL_S:.0f} s",
+            f"{overhead:+.1f} s, {goal} the goal of {_OVERHEAD_GOAL_S:.0f} s",
         )
 
 

@@ -15,16 +15,16 @@ from tondo.app.installation.cluster import read_cluster
 
 
 @dataclass(slots=True)
-class Peak:
+class PeakMemory:
     """The highest memory usage observed so far, in bytes."""
 
     bytes: int = 0
 
 
 @contextmanager
-def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
+def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[PeakMemory]:
     """Samples total memory usage in a background thread and yields the running peak."""
-    peak, stop = Peak(), threading.Event()
+    peak, stop = PeakMemory(), threading.Event()
 
     def watch() -> None:
         is_stopped = False
@@ -49,15 +49,17 @@ def total_memory(cluster_file: Path) -> int:
         cluster = read_cluster(cluster_file)
     except OSError:
         cluster = None
-    return bytes_of(processes if cluster is None else processes.union(processes_of(cluster)))
+    return total_memory_bytes(
+        processes if cluster is None else processes.union(processes_of(cluster))
+    )
 
 
-def bytes_of(processes: Iterable[psutil.Process]) -> int:
+def total_memory_bytes(processes: Iterable[psutil.Process]) -> int:
     """Returns the processes' total memory in bytes, counting shared pages proportionally."""
-    return sum(_bytes(process) for process in processes)
+    return sum(_memory_bytes(process) for process in processes)
 
 
-def _bytes(process: psutil.Process) -> int:
+def _memory_bytes(process: psutil.Process) -> int:
     try:
         info = process.memory_full_info()
     except psutil.Error:

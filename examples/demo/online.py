@@ -23,7 +23,7 @@ from tondo.examples.demo.stage import (
 from tondo.examples.demo.traffic import TimedResponse, open_model
 from tondo.features.definitions.library import resolve
 
-_STEADY_S, _POLL_S = 120.0, 0.25
+_DEPLOY_TIMEOUT_S, _POLL_S = 120.0, 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,24 +128,24 @@ def wait_until_served(stage: DemoContext) -> int:
     if champion is None:
         raise Unavailable(f"{FAMILY} has no champion", "Check the training run's report.")
 
-    deadline = time.monotonic() + _STEADY_S
+    deadline = time.monotonic() + _DEPLOY_TIMEOUT_S
     while True:
         with stage.platform.catalog() as catalog:
             deployment = catalog.get("Deployment", DEPLOYMENT)
-        if serves(deployment, champion):
+        if is_serving(deployment, champion):
             return champion
         if time.monotonic() > deadline:
             ready = deployment.status.condition("Ready")
             message = f": {ready.message}" if ready and ready.message else ""
             phase, address = deployment.status.phase or "Pending", deployment.resource.address
             raise Unavailable(
-                f"{address} is still {phase} after {_STEADY_S:g} s{message}",
+                f"{address} is still {phase} after {_DEPLOY_TIMEOUT_S:g} s{message}",
                 f"Run: tondo why {address}",
             )
         time.sleep(_POLL_S)
 
 
-def serves(deployment: StoredResource, version: int) -> bool:
+def is_serving(deployment: StoredResource, version: int) -> bool:
     """Returns whether the deployment is in the Steady phase and serving ``version``."""
     status = deployment.status
     serving: Mapping[str, Any] = status.detail.get("serving") or {}

@@ -25,8 +25,8 @@ from tondo.examples.demo.stage import (
     DemoContext,
     Period,
     format_local_time,
-    in_new_york,
     micros,
+    to_new_york_time,
 )
 from tondo.examples.demo.traffic import (
     Body,
@@ -58,7 +58,7 @@ class ReplayClock:
         """Returns the current simulated time."""
         return self._now
 
-    def reach(self, timestamp: int) -> None:
+    def advance_to(self, timestamp: int) -> None:
         """Advances the clock. Timestamps in the past are ignored."""
         self._now = max(self._now, timestamp)
 
@@ -105,7 +105,7 @@ def period_after(logs: Logs, days: int) -> Period:
         raise BadInput(
             "the whole year has been replayed in this home", "Set TONDO_HOME to another folder."
         )
-    end = micros(in_new_york(start) + timedelta(days=days))
+    end = micros(to_new_york_time(start) + timedelta(days=days))
     return Period(start, min(end, NEW_YEAR))
 
 
@@ -149,12 +149,12 @@ def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
     """Replays the period on the running platform."""
     clock = ReplayClock(period.start)
     with _open_logs(stage.platform, clock) as logs, open_model(stage.platform, FAMILY) as predict:
-        catch_up = _workers(stage, logs)
+        catch_up = _create_catch_up(stage, logs)
         return play(_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance)
 
 
 def _turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
-    return turns(stage.sources, in_new_york(period.start), in_new_york(period.end))
+    return turns(stage.sources, to_new_york_time(period.start), to_new_york_time(period.end))
 
 
 def play(
@@ -172,7 +172,7 @@ def play(
     for turn in replay_turns:
         append(turn.events, logs, clock)
         timestamp = turn.request.at if turn.request else period.end
-        clock.reach(timestamp)
+        clock.advance_to(timestamp)
         catch_up({name: log.end(0) for name, log in logs.items()}, timestamp)
         if turn.request is not None:
             responses.append(predict(turn.request.body()))
@@ -185,11 +185,11 @@ def play(
 def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
     """Appends events in arrival order, advancing the clock to each arrival time."""
     for (timestamp, stream), group in itertools.groupby(events, lambda e: (e.at, e.stream)):
-        clock.reach(timestamp)
+        clock.advance_to(timestamp)
         logs[stream].append(0, [event.row for event in group])
 
 
-def _workers(stage: DemoContext, logs: Logs) -> CatchUp:
+def _create_catch_up(stage: DemoContext, logs: Logs) -> CatchUp:
     """Returns a function that waits for the stream workers to catch up.
 
     Assumes one partition per stream. Raises Unavailable if a worker is not running or times out.

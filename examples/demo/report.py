@@ -61,7 +61,7 @@ class Report:
         """A one-line summary with any failed steps, the duration and the peak memory."""
         failures = ", ".join(step.name for step in self.steps if not step.held)
         result = f"these steps failed: {failures}" if failures else "every step succeeded"
-        memory = gigabytes(self.peak_bytes)
+        memory = format_gigabytes(self.peak_bytes)
         return f"{result}; {self.seconds / 60:.1f} minutes, peak memory {memory}"
 
     def data(self) -> dict[str, Any]:
@@ -138,6 +138,6 @@ def write_report(report: Report, folder: Path) -> tuple[Path, Path]:
     return json_path, markdown_path
 
 
-def gigabytes(count: int) -> str:
+def format_gigabytes(count: int) -> str:
     """Formats a byte count as GB with one decimal place."""
     return f"{count / 1e9:.1f} GB"

@@ -63,14 +63,14 @@ def micros(timestamp: datetime) -> int:
     return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
-def in_new_york(timestamp: int) -> datetime:
+def to_new_york_time(timestamp: int) -> datetime:
     """Converts UTC microseconds to a datetime in the New York time zone."""
     return (_EPOCH + timedelta(microseconds=timestamp)).astimezone(_NEW_YORK)
 
 
 def format_local_time(timestamp: int) -> str:
     """Formats UTC microseconds as New York local time."""
-    return f"{in_new_york(timestamp):%-d %B %Y %H:%M}"
+    return f"{to_new_york_time(timestamp):%-d %B %Y %H:%M}"
 
 
 NOVEMBER, DECEMBER, NEW_YEAR = (

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.processes import processes_of
 from tondo.app.cluster.service.starting import up
-from tondo.examples.demo.memory import bytes_of
+from tondo.examples.demo.memory import total_memory_bytes
 from tondo.examples.demo.online import first_prediction
-from tondo.examples.demo.report import Result, gigabytes
+from tondo.examples.demo.report import Result, format_gigabytes
 from tondo.examples.demo.stage import DemoContext, Period
 
-_GOAL_S = 60.0
+_RESTART_GOAL_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ class StartStepResult(Result):
         state = "already running" if self.was_running else f"started in {self.seconds:.1f} s"
         return (
             f"Ray, Serve behind HAProxy and the control plane: {state}",
-            f"idle: {self.processes} processes, {gigabytes(self.idle_bytes)}",
+            f"idle: {self.processes} processes, {format_gigabytes(self.idle_bytes)}",
             f"predictions at {self.http}, dashboard at {self.dashboard}",
         )
 
@@ -58,10 +58,10 @@ class RestartStepResult(Result):
         """Report lines with the restart timings, or the error."""
         if self.problem:
             return (f"no answer after the restart: {self.problem}",)
-        goal = "within" if self.answered_s <= _GOAL_S else "beyond"
+        goal = "within" if self.answered_s <= _RESTART_GOAL_S else "beyond"
         return (
             f"version {self.version} answered {self.answered_s:.1f} s after the start of "
-            f"`tondo up`, {goal} the goal of {_GOAL_S:.0f} s",
+            f"`tondo up`, {goal} the goal of {_RESTART_GOAL_S:.0f} s",
             f"`tondo down` took {self.down_s:.1f} s",
         )
 
@@ -88,7 +88,7 @@ def start(stage: DemoContext) -> StartStepResult:
         was_running=was_running,
         seconds=seconds,
         began=started_at,
-        idle_bytes=bytes_of(processes),
+        idle_bytes=total_memory_bytes(processes),
         processes=len(processes),
         dashboard=cluster.dashboard,
         http=cluster.http,

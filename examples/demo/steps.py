@@ -10,8 +10,8 @@ from typing import TypeVar
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.examples.demo.caches import shares_caches, use_caches
-from tondo.examples.demo.ingest import define, fill_lake
+from tondo.examples.demo.caches import exercise_caches, has_shared_cache
+from tondo.examples.demo.ingest import apply_definitions, fill_lake
 from tondo.examples.demo.learn import compare, train_model
 from tondo.examples.demo.memory import peak_memory
 from tondo.examples.demo.online import materialize, serve
@@ -35,7 +35,7 @@ class DemoRunner:
     """Runs steps one after another and records their results."""
 
     def __init__(self, on_step: StepCallback) -> None:
-        self._tell = on_step
+        self._on_step = on_step
         self.steps: list[Step] = []
 
     def run(self, name: str, work: Callable[[], R]) -> R:
@@ -52,7 +52,7 @@ class DemoRunner:
 
     def _record(self, step: Step) -> None:
         self.steps.append(step)
-        self._tell(step)
+        self._on_step(step)
 
 
 def run_demo(
@@ -91,7 +91,7 @@ def run_demo(
 def _run_steps(stage: DemoContext, runner: DemoRunner, quick: bool, retrains: bool) -> None:
     run = runner.run
     platform = run("platform started", lambda: start(stage))
-    run("definitions applied", lambda: define(stage))
+    run("definitions applied", lambda: apply_definitions(stage))
     run("flights ingested", lambda: fill_lake(stage))
     model = run("model trained and registered", lambda: train_model(stage))
     run("compared with plain XGBoost", lambda: compare(stage, model))
@@ -100,8 +100,8 @@ def _run_steps(stage: DemoContext, runner: DemoRunner, quick: bool, retrains: bo
     if quick:
         return
     run("flights replayed over HTTP", lambda: replay(stage, period))
-    if shares_caches(stage):
-        run("every cache used", lambda: use_caches(stage, period))
+    if has_shared_cache(stage):
+        run("every cache used", lambda: exercise_caches(stage, period))
     run("served features verified", lambda: verify(stage))
     if not retrains:
         return

@@ -79,8 +79,10 @@ def open_model(platform: Platform, model: str) -> Iterator[Predict]:
             try:
                 response = client.post(f"/v1/models/{model}/predict", json=body)
             except httpx.HTTPError as error:
-                return TimedResponse(_ms(started), problem=f"{type(error).__name__}: {error}")
-            return parse_response(response.status_code, response.content, _ms(started))
+                return TimedResponse(
+                    _elapsed_ms(started), problem=f"{type(error).__name__}: {error}"
+                )
+            return parse_response(response.status_code, response.content, _elapsed_ms(started))
 
         yield predict
 
@@ -105,7 +107,7 @@ class BackgroundTraffic:
         self._predict = predict
         self._bodies = cycle(bodies)
         self._interval_s = interval_s
-        self._answers: list[TimedResponse] = []
+        self._responses: list[TimedResponse] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tondo:traffic", daemon=True)
 
@@ -118,13 +120,13 @@ class BackgroundTraffic:
         """Stops after the current request and returns the counts."""
         self._stop.set()
         self._thread.join()
-        return tally(self._answers)
+        return tally(self._responses)
 
     def wait_for(self, version: int, seconds: float = 15.0) -> None:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
-            recent = self._answers[-_MIN_CONSECUTIVE:]
+            recent = self._responses[-_MIN_CONSECUTIVE:]
             if len(recent) == _MIN_CONSECUTIVE and all(
                 response.version == version for response in recent
             ):
@@ -132,9 +134,9 @@ class BackgroundTraffic:
 
     def _run(self) -> None:
         while not self._stop.is_set():
-            self._answers.append(self._predict(next(self._bodies)))
+            self._responses.append(self._predict(next(self._bodies)))
             self._stop.wait(self._interval_s)
 
 
-def _ms(started: float) -> float:
+def _elapsed_ms(started: float) -> float:
     return (time.perf_counter() - started) * 1e3

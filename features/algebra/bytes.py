@@ -16,7 +16,7 @@ _TIME = struct.Struct("<q")
 _TIMES = struct.Struct("<qq")
 _PLAIN_EVENT = struct.Struct("<qq2xd")
 """The most common event layout: two timestamps, no sequence number and a float value."""
-_INLINE = 64
+_INLINE_BIAS = 64
 """Integers from −64 to 127 take one byte."""
 _SIZE_TAG_BASE = 192
 """A large integer's first byte is this base plus its length, or 255 if a length follows."""
@@ -33,8 +33,8 @@ class BinaryWriter:
 
     def whole(self, number: int) -> None:
         """Writes an integer: one byte if it is small, otherwise its size and two's complement."""
-        if -_INLINE <= number < _SIZE_TAG_BASE - _INLINE:
-            self._parts.append(number + _INLINE)
+        if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
+            self._parts.append(number + _INLINE_BIAS)
             return
         size = ((number if number >= 0 else ~number).bit_length() >> 3) + 1
         if _SIZE_TAG_BASE + size < _LONG_SIZE_TAG:
@@ -48,8 +48,8 @@ class BinaryWriter:
         """Writes several integers."""
         parts = self._parts
         for number in numbers:
-            if -_INLINE <= number < _SIZE_TAG_BASE - _INLINE:
-                parts.append(number + _INLINE)
+            if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
+                parts.append(number + _INLINE_BIAS)
             else:
                 self.whole(number)
 
@@ -119,7 +119,7 @@ class BinaryReader:
             raise damaged_partial_error() from None
         self._offset = offset = offset + 1
         if first < _SIZE_TAG_BASE:
-            return first - _INLINE
+            return first - _INLINE_BIAS
         size = first - _SIZE_TAG_BASE if first < _LONG_SIZE_TAG else self.whole()
         offset = self._offset
         end = offset + size
@@ -135,7 +135,7 @@ class BinaryReader:
             first = data[offset] if offset < len(data) else _SIZE_TAG_BASE
             offset += 1
             if first < _SIZE_TAG_BASE:
-                numbers.append(first - _INLINE)
+                numbers.append(first - _INLINE_BIAS)
                 continue
             end = offset + first - _SIZE_TAG_BASE
             if offset < end <= len(data) and first < _LONG_SIZE_TAG:

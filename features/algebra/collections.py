@@ -20,8 +20,8 @@ _BUCKETS_PER_OCTAVE = 64
 _ZERO_BUCKET = 0
 _OFFSET = 1_100 * _BUCKETS_PER_OCTAVE
 """The bias that keeps the bucket indexes of positive values above zero."""
-_INFINITE = _OFFSET + 1_100 * _BUCKETS_PER_OCTAVE
-_NAN_BUCKET = -_INFINITE - 1
+_INFINITY_BUCKET = _OFFSET + 1_100 * _BUCKETS_PER_OCTAVE
+_NAN_BUCKET = -_INFINITY_BUCKET - 1
 
 
 class BoundedMap(Algebra):
@@ -193,7 +193,7 @@ def bucket_of(value: float) -> int:
     if value == 0:
         return _ZERO_BUCKET
     if math.isinf(value):
-        return _INFINITE if value > 0 else -_INFINITE
+        return _INFINITY_BUCKET if value > 0 else -_INFINITY_BUCKET
     fraction, exponent = math.frexp(abs(value))
     bucket = (
         _OFFSET + exponent * _BUCKETS_PER_OCTAVE + int((fraction - 0.5) * 2 * _BUCKETS_PER_OCTAVE)
@@ -207,7 +207,7 @@ def bucket_midpoint(bucket: int) -> float:
         return math.nan
     if bucket == _ZERO_BUCKET:
         return 0.0
-    if abs(bucket) == _INFINITE:
+    if abs(bucket) == _INFINITY_BUCKET:
         return math.copysign(math.inf, bucket)
     exponent, sub_bucket = divmod(abs(bucket) - _OFFSET, _BUCKETS_PER_OCTAVE)
     middle = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)

@@ -81,7 +81,7 @@ class CompiledAggregation:
         groups = None if self.spec.group is None else columns[self.spec.group]
         if groups is not None:
             chosen = chosen & groups.is_valid().to_numpy(zero_copy_only=False)
-        values, failed = self._values(columns, q, chosen, failed)
+        values, failed = self._compute_values(columns, q, chosen, failed)
         if failed is not None:
             chosen = chosen | failed
         return AggregationInput(chosen, values, failed, groups, self._signs(columns))
@@ -92,7 +92,7 @@ class CompiledAggregation:
         is_retraction = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
         return np.where(is_retraction, -1, 1)
 
-    def _values(
+    def _compute_values(
         self, columns: Mapping[str, pa.Array], q: pa.Array, chosen: Any, failed: Any
     ) -> tuple[pa.Array | None, Any]:
         if self._value is None:
@@ -281,7 +281,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
         """Groups the aggregations of a view, given in order."""
         new = super().__new__(cls, slots)
-        new.groups = _groups(new)
+        new.groups = _group_aggregations(new)
         locations = {
             index: (group_index, member_index)
             for group_index, group in enumerate(new.groups)
@@ -292,7 +292,7 @@ class Slots(tuple[CompiledAggregation, ...]):
         return new
 
 
-def _groups(slots: Slots) -> tuple[AggregationGroup, ...]:
+def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
     groups: dict[Any, list[int]] = {}
     for index, slot in enumerate(slots):
         separate_key = index if _may_be_large(slot) else -1

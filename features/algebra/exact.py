@@ -36,7 +36,7 @@ class NonFiniteCounts(NamedTuple):
     minus: int = 0
 
 
-NO_SPECIALS = NonFiniteCounts()
+ALL_FINITE = NonFiniteCounts()
 
 
 def normalize(mantissa: int, exponent: int) -> ScaledInt:
@@ -47,7 +47,7 @@ def normalize(mantissa: int, exponent: int) -> ScaledInt:
     return ScaledInt(mantissa >> zeros, exponent + zeros)
 
 
-def plus(a: ScaledInt, b: ScaledInt) -> ScaledInt:
+def add_scaled(a: ScaledInt, b: ScaledInt) -> ScaledInt:
     """Adds two scaled integers exactly."""
     (left, low), (right, exponent) = a, b
     if not left:
@@ -111,9 +111,9 @@ def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
         return math.inf if numerator > 0 else -math.inf
 
 
-def special_sum(specials: NonFiniteCounts) -> float | None:
+def non_finite_sum(specials: NonFiniteCounts) -> float | None:
     """Returns the sum implied by NaNs and infinities, or None if all values are finite."""
-    if specials == NO_SPECIALS:
+    if specials == ALL_FINITE:
         return None
     if specials.nan or (specials.plus and specials.minus):
         return math.nan

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.lists import sortable
-from tondo.features.algebra.view import id_codes, joined_ids, typed_columns
+from tondo.features.algebra.view import composite_ids, id_codes, typed_columns
 from tondo.features.definitions.facts import HELD_SINCE
 from tondo.features.definitions.views import FeatureView
 
@@ -33,7 +33,7 @@ def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
     names, source = fact_id(view), view.source
     if not names or not events.num_rows:
         return events
-    codes = id_codes(joined_ids([*typed_columns(events, source, names).values()]))
+    codes = id_codes(composite_ids([*typed_columns(events, source, names).values()]))
     duplicates = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
     if not len(duplicates):
         return events

@@ -42,7 +42,7 @@ _EMPTY: ValueAndState = (None, "empty")
 _ERROR: ValueAndState = (None, "error")
 _ZERO = 64
 """The encoding of 0, and the bias added to single-byte integers (see bytes.py)."""
-_SMALL = 128
+_INLINE_LIMIT = 128
 """A first byte of ``_ZERO + _SMALL + n`` starts an integer of ``n`` bytes."""
 _LONG = 191
 _FLOAT, _NONE = ord("f"), ord("n")
@@ -50,7 +50,7 @@ _float_at = struct.Struct("<d").unpack_from
 _EVENT = struct.Struct("<xq8x2sd")
 """The layout of one ``Ends`` event: timestamp, sequence and value type tags, and a float."""
 _event_at = _EVENT.unpack_from
-_PLAIN = b"nf"
+_PLAIN_TAGS = b"nf"
 _from_bytes = int.from_bytes
 _DECODE_ERRORS = (IndexError, ValueError, struct.error)
 
@@ -63,11 +63,11 @@ def finisher_for(slot: CompiledAggregation) -> Finisher:
     if isinstance(algebra, IntSum):
         return _int_mean if kind == "mean" else _int_sum
     if isinstance(algebra, FloatSum):
-        return _float_sum(algebra, is_mean=kind == "mean")
+        return _float_sum_finisher(algebra, is_mean=kind == "mean")
     if isinstance(algebra, Extreme):
-        return _extreme(algebra, is_greatest=kind == "max")
+        return _min_max_finisher(algebra, is_greatest=kind == "max")
     if isinstance(algebra, Ends) and slot.spec.k is None:
-        return _first_or_last(algebra, is_last=kind == "last")
+        return _first_last_finisher(algebra, is_last=kind == "last")
     return _generic_finisher(algebra)
 
 
@@ -90,14 +90,14 @@ def _count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         offset = offsets[i]
         count = data[offset] - _ZERO
         offsets[i] = offset + 1
-        if count >= _SMALL:
+        if count >= _INLINE_LIMIT:
             count, offsets[i] = _read_large_int(data, offset)
         total += count
     return (total, "value") if total else (0, "empty")
 
 
 def _int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-    count, total = _int_parts(buffers, offsets)
+    count, total = _read_count_and_sum(buffers, offsets)
     if not count:
         return _EMPTY
     try:
@@ -107,21 +107,21 @@ def _int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
 
 
 def _int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-    count, total = _int_parts(buffers, offsets)
+    count, total = _read_count_and_sum(buffers, offsets)
     return (exact.ratio(total, count), "value") if count else _EMPTY
 
 
-def _int_parts(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
+def _read_count_and_sum(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
     counts = total = 0
     for i, data in enumerate(buffers):
         offset = offsets[i]
         count = data[offset] - _ZERO
         offset += 1
-        if count >= _SMALL:
+        if count >= _INLINE_LIMIT:
             count, offset = _read_large_int(data, offset - 1)
         subtotal = data[offset] - _ZERO
         offset += 1
-        if subtotal >= _SMALL:
+        if subtotal >= _INLINE_LIMIT:
             subtotal, offset = _read_large_int(data, offset - 1)
         offsets[i] = offset
         counts += count
@@ -129,7 +129,7 @@ def _int_parts(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
     return counts, total
 
 
-def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finisher:
+def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
@@ -139,18 +139,18 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finisher:
             offset = offsets[i]
             count = data[offset] - _ZERO
             offset += 1
-            if count >= _SMALL:
+            if count >= _INLINE_LIMIT:
                 count, offset = _read_large_int(data, offset - 1)
             mantissa = data[offset] - _ZERO
             offset += 1
-            if _SMALL <= mantissa < _LONG:  # the common case, inlined for speed
-                end = offset + mantissa - _SMALL
+            if _INLINE_LIMIT <= mantissa < _LONG:  # the common case, inlined for speed
+                end = offset + mantissa - _INLINE_LIMIT
                 mantissa, offset = _from_bytes(data[offset:end], "little", signed=True), end
             elif mantissa == _LONG:
                 mantissa, offset = _read_large_int(data, offset - 1)
             exponent = data[offset] - _ZERO
             offset += 1
-            if exponent >= _SMALL:
+            if exponent >= _INLINE_LIMIT:
                 exponent, offset = _read_large_int(data, offset - 1)
             if data[offset] != _ZERO:  # NaN or an infinity
                 offsets[:] = start_offsets
@@ -168,7 +168,7 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finisher:
     return finish
 
 
-def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finisher:
+def _min_max_finisher(algebra: Extreme, *, is_greatest: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
@@ -194,7 +194,7 @@ def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finisher:
     return finish
 
 
-def _first_or_last(algebra: Ends, *, is_last: bool) -> Finisher:
+def _first_last_finisher(algebra: Ends, *, is_last: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
@@ -209,7 +209,7 @@ def _first_or_last(algebra: Ends, *, is_last: bool) -> Finisher:
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
             time, type_tags, value = _event_at(data, offset)
-            if type_tags != _PLAIN or time == best_time:  # a sequence, no float, or a tie
+            if type_tags != _PLAIN_TAGS or time == best_time:  # a sequence, no float, or a tie
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
             offsets[i] = offset + _EVENT.size
@@ -263,7 +263,7 @@ class GroupReader:
         if not buffers:
             return self._empty_values, FOREVER
         try:
-            newest = () if ttl is None else self._newest(buffers, offsets)
+            newest = () if ttl is None else self._latest_event_times(buffers, offsets)
             values = self._finish_all(buffers, [offset + self._times.size for offset in offsets])
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
@@ -294,7 +294,7 @@ class GroupReader:
             results.append(value)
         return results, next_expiry
 
-    def _newest(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
+    def _latest_event_times(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
         times = [self._times.unpack_from(*at) for at in zip(buffers, offsets, strict=True)]
         newest = times[0] if len(times) == 1 else tuple(map(max, *times))
         return newest if self._reads_all else [newest[index] for index in self._indexes]

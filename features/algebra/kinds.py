@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from tondo.features.algebra import exact
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.exact import NO_SPECIALS, ZERO, NonFiniteCounts, ScaledInt
+from tondo.features.algebra.exact import ALL_FINITE, ZERO, NonFiniteCounts, ScaledInt
 from tondo.features.language.scalar_functions import check_int64
 
 Order = tuple[int, int, Any]
@@ -108,34 +108,34 @@ class FloatSum(Algebra):
         self._mean = kind == "mean"
 
     def empty(self) -> tuple[int, ScaledInt, NonFiniteCounts]:
-        return 0, ZERO, NO_SPECIALS
+        return 0, ZERO, ALL_FINITE
 
     def add(self, partial: Partial, value: float, order: Order) -> Partial:
         count, total, specials = partial
         if math.isfinite(value):
-            return count + 1, exact.plus(total, to_scaled_int(value)), specials
-        return count + 1, total, with_special(specials, value)
+            return count + 1, exact.add_scaled(total, to_scaled_int(value)), specials
+        return count + 1, total, count_non_finite(specials, value)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        return a[0] + b[0], exact.plus(a[1], b[1]), merge_specials(a[2], b[2])
+        return a[0] + b[0], exact.add_scaled(a[1], b[1]), merge_non_finite(a[2], b[2])
 
     def finish(self, partial: Partial) -> float | None:
         """Returns the correctly rounded sum or mean, or None if there are no values."""
         count, total, specials = partial
         if count == 0:
             return None
-        special = exact.special_sum(specials)
+        special = exact.non_finite_sum(specials)
         if special is not None:
             return special
         return exact.ratio(total.mantissa, count if self._mean else 1, total.exponent)
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         count, total, specials = partial
-        out.integers(count, *total, *encode_specials(specials))
+        out.integers(count, *total, *encode_non_finite(specials))
 
     def read(self, data: BinaryReader) -> Partial:
         count, mantissa, exponent, special = data.integers(4)
-        return count, ScaledInt(mantissa, exponent), read_specials(data, special)
+        return count, ScaledInt(mantissa, exponent), read_non_finite(data, special)
 
 
 class Variance(Algebra):
@@ -149,44 +149,44 @@ class Variance(Algebra):
         self._root = kind == "stddev"
 
     def empty(self) -> Partial:
-        return 0, ZERO, ZERO, NO_SPECIALS
+        return 0, ZERO, ZERO, ALL_FINITE
 
     def add(self, partial: Partial, value: float, order: Order) -> Partial:
         count, total, squares, specials = partial
         if isinstance(value, float) and not math.isfinite(value):
-            return count + 1, total, squares, with_special(specials, value)
+            return count + 1, total, squares, count_non_finite(specials, value)
         term = to_scaled_int(value)
         square = ScaledInt(term.mantissa * term.mantissa, 2 * term.exponent)
-        return count + 1, exact.plus(total, term), exact.plus(squares, square), specials
+        return count + 1, exact.add_scaled(total, term), exact.add_scaled(squares, square), specials
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        total, squares = exact.plus(a[1], b[1]), exact.plus(a[2], b[2])
-        return a[0] + b[0], total, squares, merge_specials(a[3], b[3])
+        total, squares = exact.add_scaled(a[1], b[1]), exact.add_scaled(a[2], b[2])
+        return a[0] + b[0], total, squares, merge_non_finite(a[3], b[3])
 
     def finish(self, partial: Partial) -> float | None:
         """Returns the result, None for fewer than two values, or NaN for non-finite input."""
         count, total, squares, specials = partial
         if count < 2:
             return None
-        if specials != NO_SPECIALS:
+        if specials != ALL_FINITE:
             return math.nan
         variance = exact.variance(count, total, squares)
         return math.sqrt(variance) if self._root else variance
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         count, total, squares, specials = partial
-        out.integers(count, *total, *squares, *encode_specials(specials))
+        out.integers(count, *total, *squares, *encode_non_finite(specials))
 
     def read(self, data: BinaryReader) -> Partial:
         count, *sums, special = data.integers(6)
-        return count, ScaledInt(*sums[:2]), ScaledInt(*sums[2:]), read_specials(data, special)
+        return count, ScaledInt(*sums[:2]), ScaledInt(*sums[2:]), read_non_finite(data, special)
 
 
 class Extreme(Algebra):
     """The minimum or maximum, with NaN propagated. Partials are tuples of zero or one value."""
 
     def __init__(self, kind: str) -> None:
-        self._greatest = kind == "max"
+        self._is_max = kind == "max"
 
     def empty(self) -> tuple[Any, ...]:
         return ()
@@ -199,7 +199,7 @@ class Extreme(Algebra):
             return a or b
         if is_nan(a[0]) or is_nan(b[0]):
             return (math.nan,)
-        return a if (a[0] >= b[0]) == self._greatest else b
+        return a if (a[0] >= b[0]) == self._is_max else b
 
     def finish(self, partial: tuple[Any, ...]) -> Any:
         return partial[0] if partial else None
@@ -294,16 +294,16 @@ def to_scaled_int(value: float) -> ScaledInt:
     return exact.normalize(numerator, 1 - denominator.bit_length())
 
 
-def with_special(specials: NonFiniteCounts, value: float) -> NonFiniteCounts:
+def count_non_finite(specials: NonFiniteCounts, value: float) -> NonFiniteCounts:
     """Returns new counts that include ``value``, which is NaN or infinite."""
     kind = "nan" if value != value else "plus" if value > 0 else "minus"
     return specials._replace(**{kind: getattr(specials, kind) + 1})
 
 
-def merge_specials(a: NonFiniteCounts, b: NonFiniteCounts) -> NonFiniteCounts:
+def merge_non_finite(a: NonFiniteCounts, b: NonFiniteCounts) -> NonFiniteCounts:
     """Adds two sets of NaN and infinity counts."""
-    if a is NO_SPECIALS or b is NO_SPECIALS:
-        return b if a is NO_SPECIALS else a
+    if a is ALL_FINITE or b is ALL_FINITE:
+        return b if a is ALL_FINITE else a
     return NonFiniteCounts(a.nan + b.nan, a.plus + b.plus, a.minus + b.minus)
 
 
@@ -324,11 +324,11 @@ def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
     return time, available, sequence_key, value_key(value)
 
 
-def encode_specials(value: NonFiniteCounts) -> tuple[int, ...]:
+def encode_non_finite(value: NonFiniteCounts) -> tuple[int, ...]:
     """Encodes NaN and infinity counts: 0 if there are none, otherwise 1 and the three counts."""
-    return (0,) if value is NO_SPECIALS or value == NO_SPECIALS else (1, *value)
+    return (0,) if value is ALL_FINITE or value == ALL_FINITE else (1, *value)
 
 
-def read_specials(data: BinaryReader, marker: int) -> NonFiniteCounts:
+def read_non_finite(data: BinaryReader, marker: int) -> NonFiniteCounts:
     """Reads the NaN and infinity counts, which are only stored if ``marker`` is not 0."""
-    return NonFiniteCounts(*data.integers(3)) if marker else NO_SPECIALS
+    return NonFiniteCounts(*data.integers(3)) if marker else ALL_FINITE

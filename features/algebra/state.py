@@ -61,7 +61,7 @@ class EntityState:
         time, available, _ = row.order
         self.newest = max(self.newest, available)
         if time <= available:
-            self._settle(row.order, row.values)
+            self._aggregate_event(row.order, row.values)
         else:
             self.waiting.append((row.order, row.values))
 
@@ -87,7 +87,7 @@ class EntityState:
             due = [event for event in self.waiting if event[0][0] < settled]
             self.waiting = [event for event in self.waiting if event[0][0] >= settled]
             for order, values in due:
-                self._settle(order, values)
+                self._aggregate_event(order, values)
         starts: dict[tuple[int, int], int] = {}  # many aggregations have the same window
         for number, tiles in enumerate(self.tiles):
             slot = self._slots[number]
@@ -102,7 +102,7 @@ class EntityState:
                 if expired_hops:  # may include the latest hop, if an event arrived very late
                     self._closed.pop(self._slots.places[number][0], None)
 
-    def _settle(self, order: Order, values: tuple[Any, ...]) -> None:
+    def _aggregate_event(self, order: Order, values: tuple[Any, ...]) -> None:
         for slot_index, value in enumerate(values):
             if value is not None:
                 slot = self._slots[slot_index]
@@ -121,16 +121,16 @@ class EntityState:
 
     def pack(self) -> bytes:
         """Packs the state as a tail cell."""
-        return self._cell(FORMAT, [_pack_group(g, self.tiles) for g in self._slots.groups])
+        return self._pack_cell(FORMAT, [_pack_group(g, self.tiles) for g in self._slots.groups])
 
     def pack_head(self) -> bytes:
         """Packs the state as a head cell, whose format is cheap to rewrite."""
-        return self._cell(
+        return self._pack_cell(
             HEAD_FORMAT, [self._pack_head_group(n) for n in range(len(self._slots.groups))]
         )
 
-    def _cell(self, kind: int, blocks: list[bytes]) -> bytes:
-        blocks.append(_pack_waiting(self.waiting))
+    def _pack_cell(self, kind: int, blocks: list[bytes]) -> bytes:
+        blocks.append(_pack_future_events(self.waiting))
         header = self._slots.header
         starts = accumulate(map(len, blocks[:-1]), initial=header.size)
         return header.pack(kind, len(blocks), *starts) + b"".join(blocks)
@@ -169,7 +169,7 @@ class EntityState:
             if latest is not None and latest in tiles:
                 out.whole(latest)
                 _write_tile(slot, tiles[latest], out)
-        _write_waiting(self.waiting, out)
+        _write_future_events(self.waiting, out)
         return out.done()
 
     @classmethod
@@ -181,7 +181,7 @@ class EntityState:
             for _ in range(source.whole()):
                 hop = source.whole()
                 tiles[hop] = _read_tile(slot, source)
-        state.waiting = _read_waiting(source)
+        state.waiting = _read_future_events(source)
         return state
 
 
@@ -233,8 +233,10 @@ class OpenCell:
         self._blocks = blocks
         self._decoded: dict[Any, Any] = {}
         waiting = blocks[-1]
-        is_empty = data[waiting : waiting + 1] == _NONE_WAITING
-        self.waiting: FutureEvents = [] if is_empty else _read_waiting(BinaryReader(data, waiting))
+        is_empty = data[waiting : waiting + 1] == _NO_FUTURE_EVENTS
+        self.waiting: FutureEvents = (
+            [] if is_empty else _read_future_events(BinaryReader(data, waiting))
+        )
 
     def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
         """Returns an unwindowed group's partials and latest event times (µs), or None if empty."""
@@ -274,7 +276,9 @@ class OpenCell:
         partials = offset_table + _OFFSET_BYTES * count
         index = 0
         if earliest < start:
-            index = bisect_left(_hops(data[block_start + _OFFSET_BYTES : offset_table]), start)
+            index = bisect_left(
+                _decode_hops(data[block_start + _OFFSET_BYTES : offset_table]), start
+            )
             if index == count:
                 return
         buffers.append(data)
@@ -311,13 +315,13 @@ class OpenCell:
         if offset_table + _OFFSET_BYTES * count > len(data):
             raise DamagedData("a stored cell is truncated", _HINT)
         hops = self._decoded[group_index] = (
-            _hops(data[block_start + 4 : offset_table]),
+            _decode_hops(data[block_start + 4 : offset_table]),
             offset_table,
         )
         return hops
 
 
-def _hops(data: bytes) -> Sequence[int]:
+def _decode_hops(data: bytes) -> Sequence[int]:
     if sys.byteorder == "little":
         return memoryview(data).cast("q")
     return struct.unpack(f"<{len(data) // _HOP_BYTES}q", data)
@@ -341,9 +345,9 @@ def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]
     return out.done()
 
 
-def _pack_waiting(waiting: FutureEvents) -> bytes:
+def _pack_future_events(waiting: FutureEvents) -> bytes:
     out = BinaryWriter()
-    _write_waiting(waiting, out)
+    _write_future_events(waiting, out)
     return out.done()
 
 
@@ -363,7 +367,7 @@ def _read_tile(slot: CompiledAggregation, source: BinaryReader) -> Partial:
     return slot.algebra.read(source)
 
 
-def _write_waiting(waiting: FutureEvents, out: BinaryWriter) -> None:
+def _write_future_events(waiting: FutureEvents, out: BinaryWriter) -> None:
     out.whole(len(waiting))
     for order, values in sorted(waiting, key=lambda event: (event[0][:2], repr(event))):
         out.value(list(order))
@@ -372,7 +376,7 @@ def _write_waiting(waiting: FutureEvents, out: BinaryWriter) -> None:
             out.value("!" if value is FAILED else [value] if value is not None else None)
 
 
-def _read_waiting(source: BinaryReader) -> FutureEvents:
+def _read_future_events(source: BinaryReader) -> FutureEvents:
     return [
         (tuple(source.value()), tuple(_read_value(source) for _ in range(source.whole())))
         for _ in range(source.whole())
@@ -389,7 +393,7 @@ def _read_value(source: BinaryReader) -> Any:
     return tuple(inner) if isinstance(inner, list) else inner
 
 
-_NONE_WAITING = _pack_waiting([])
+_NO_FUTURE_EVENTS = _pack_future_events([])
 
 
 @dataclass(frozen=True, slots=True)
@@ -432,7 +436,7 @@ def suffixes(group: AggregationGroup, tiles: Tiles, hops: Sequence[int]) -> list
     if not hops:
         return []
     columns = [
-        _suffixes(algebra, tiles[index], hops)
+        _pack_suffixes(algebra, tiles[index], hops)
         for index, algebra in zip(group.members, group.algebras, strict=True)
     ]
     return [b"".join(row) for row in zip(*columns, strict=True)]
@@ -454,7 +458,7 @@ def pack_hops(hops: Sequence[int], parts: Sequence[bytes]) -> bytes:
     return struct.pack(f"<I{count}q{count}I", count, *hops, *offsets) + b"".join(unique_parts)
 
 
-def _suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> list[bytes]:
+def _pack_suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> list[bytes]:
     merge, write = algebra.merge, algebra.write
     partial, packed, suffixes = algebra.empty(), b"", []
     for hop in reversed(hops):

@@ -39,10 +39,10 @@ def aggregate(
     """
     if not cells:
         return [Value(slot.algebra.finish(slot.algebra.empty()), "absent") for _, slot in slots]
-    return [_value(index, slot, cells, q, ttl) for index, slot in slots]
+    return [_compute_value(index, slot, cells, q, ttl) for index, slot in slots]
 
 
-def _value(
+def _compute_value(
     index: int, slot: CompiledAggregation, cells: Sequence[OpenCell], q: int, ttl: int | None
 ) -> Value:
     group_index, member_index = cells[0].slots.places[index]

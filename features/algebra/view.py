@@ -106,7 +106,7 @@ def valid_events(events: pa.Table, source: Source) -> pa.Table:
     broken by comparing columns in name order. Events with null ids are never duplicates.
     """
     events = on_time_events(events, source)
-    is_duplicate = repeated_ids(events, source)
+    is_duplicate = duplicate_mask(events, source)
     return events if is_duplicate is None else events.filter(pa.array(~is_duplicate))
 
 
@@ -136,7 +136,7 @@ def late(events: pa.Table, source: Source) -> Mask:
     return np.asarray(age > source.lateness)
 
 
-def repeated_ids(events: pa.Table, source: Source) -> Mask | None:
+def duplicate_mask(events: pa.Table, source: Source) -> Mask | None:
     """Returns a mask of the duplicate events to drop, or None if all ids are unique."""
     if source.event_id is None or not events.num_rows:
         return None
@@ -185,10 +185,10 @@ def event_ids(events: pa.Table, source: Source) -> pa.Array:
 
     Composite ids are encoded as length-prefixed strings to avoid collisions.
     """
-    return joined_ids([*typed_columns(events, source, source.id_columns).values()])
+    return composite_ids([*typed_columns(events, source, source.id_columns).values()])
 
 
-def joined_ids(columns: Sequence[pa.Array]) -> pa.Array:
+def composite_ids(columns: Sequence[pa.Array]) -> pa.Array:
     """Combines columns into one id per row; the id is null if any column is null."""
     if len(columns) == 1:
         return columns[0]

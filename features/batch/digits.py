@@ -71,7 +71,7 @@ def scale_floats(values: Floats) -> ScaledIntegers:
     parts = tuple(np.empty(len(values), dtype=np.int32) for _ in range(3))
     place = np.empty(len(values), dtype=np.int16)
     for block in blocks(len(values), _SPLIT_BATCH_SIZE):
-        place[block] = _fill([part[block] for part in parts], values[block], low)
+        place[block] = _fill_digits([part[block] for part in parts], values[block], low)
     return ScaledIntegers(parts, place if place.any() else None, low)
 
 
@@ -82,7 +82,7 @@ def scale_integers(values: Ints) -> ScaledIntegers:
     greatest = max(int(values.max()), -int(values.min()))
     if greatest.bit_length() + len(values).bit_length() <= _SAFE_BITS:
         return ScaledIntegers((values,), None, 0)
-    return ScaledIntegers(_three_digits(values), None, 0)
+    return ScaledIntegers(_split_into_digits(values), None, 0)
 
 
 def square_exactly(whole: ScaledIntegers) -> ScaledIntegers:
@@ -92,12 +92,12 @@ def square_exactly(whole: ScaledIntegers) -> ScaledIntegers:
         greatest = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
         if 2 * greatest.bit_length() + len(parts[0]).bit_length() <= _SAFE_BITS:
             return ScaledIntegers((parts[0] * parts[0],), None, 2 * whole.exponent)
-        parts = _three_digits(parts[0])
+        parts = _split_into_digits(parts[0])
     place = None if whole.place is None else whole.place * np.int16(2)
     return ScaledIntegers(_square_digits(parts), place, 2 * whole.exponent)
 
 
-class _Scale(NamedTuple):
+class _ExponentRange(NamedTuple):
     """Binary exponents that describe a set of nonzero floats.
 
     ``lowest`` belongs to the largest power of two that divides them all, ``least`` to the smallest
@@ -109,7 +109,7 @@ class _Scale(NamedTuple):
     top: int
 
 
-def _scale(values: Floats) -> _Scale | None:
+def _scale(values: Floats) -> _ExponentRange | None:
     mantissas, exponents = _split(values)
     present = mantissas != 0
     mantissas, exponents = mantissas[present], exponents[present]
@@ -117,7 +117,7 @@ def _scale(values: Floats) -> _Scale | None:
         return None
     zeros = np.bitwise_count((mantissas & -mantissas) - 1)
     top = int(exponents.max()) + _FRACTION_BITS + 1
-    return _Scale(int((exponents + zeros).min()), int(exponents.min()), top)
+    return _ExponentRange(int((exponents + zeros).min()), int(exponents.min()), top)
 
 
 def _split(values: Floats) -> tuple[Ints, Ints]:
@@ -129,7 +129,7 @@ def _split(values: Floats) -> tuple[Ints, Ints]:
     return mantissas, np.maximum(exponents, 1) - _BIAS
 
 
-def _fill(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> Ints:
+def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> Ints:
     """Fills ``parts`` with digits in units of ``2**low`` and returns the digit offsets."""
     mantissas, exponents = _split(values)
     place, offset = np.divmod(np.where(mantissas == 0, 0, exponents - low), BITS)
@@ -141,7 +141,7 @@ def _fill(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> I
     return place
 
 
-def _three_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
+def _split_into_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
     size = np.abs(values).view(np.uint64)  # |−2**63| is 2**63 without a sign
     signs = np.where(values < 0, -1, 1)
     digits = size & np.uint64(_MASK), (size >> np.uint64(BITS)) & np.uint64(_MASK)

@@ -54,11 +54,13 @@ def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> A
     register, rank = register_ranks[codes].T
     order, pair = argsort_by_pair(entities, register)
     return AggregateResult(
-        pa.array(_estimate_counts(*_changes(intervals.chosen(order), pair, rank[order])))
+        pa.array(
+            _estimate_counts(*_find_register_changes(intervals.chosen(order), pair, rank[order]))
+        )
     )
 
 
-def _changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
+def _find_register_changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
     """Finds the queries at which registers start and stop holding at least each rank.
 
     Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the

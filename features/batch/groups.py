@@ -173,7 +173,7 @@ def _quantiles(
     starts = np.searchsorted(expanded.question, np.arange(expanded.size))
     before = np.concatenate([[0], running])[starts]
     columns = [
-        _at_rank(q, totals.astype(np.int64), running, before, midpoints, expanded.group)
+        _compute_quantile(q, totals.astype(np.int64), running, before, midpoints, expanded.group)
         for q in fractions
     ]
     present = np.flatnonzero(totals > 0)
@@ -184,7 +184,7 @@ def _quantiles(
     return AggregateResult(pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat), mask=empty))
 
 
-def _at_rank(
+def _compute_quantile(
     quantile: float, totals: Ints, running: Ints, before: Ints, midpoints: Floats, group: Ints
 ) -> Floats:
     ranks = np.array([nearest_rank(quantile, int(n)) for n in totals], dtype=np.int64)

@@ -59,7 +59,9 @@ class EventHistory:
         codes, times = codes[rows], moments.happened[rows]
         is_tied = _order_ties(rows, codes, times, moments)
         bounds = bounds_of(codes, len(questions.bounds) - 1)
-        seen = _events_before(questions, bounds, times, questions.times, after_equal=inclusive)
+        seen = _count_events_before(
+            questions, bounds, times, questions.times, after_equal=inclusive
+        )
         # An event counts from the first query with more events before it than its number.
         first = count_up_to(seen, len(rows))
         if moments.entered is not moments.happened:
@@ -80,7 +82,7 @@ class EventHistory:
         if window is None or hop is None:
             return np.repeat(self.questions.bounds[1:], np.diff(self._bounds))
         starts = window_start(self.questions.times, window, hop)
-        expired = _events_before(self.questions, self._bounds, self.times, starts)
+        expired = _count_events_before(self.questions, self._bounds, self.times, starts)
         return count_up_to(expired, len(self.rows))
 
 
@@ -157,7 +159,7 @@ def _delay_late_events(
         )
 
 
-def _events_before(
+def _count_events_before(
     queries: SpineQueries, bounds: Ints, times: Ints, cutoffs: Ints, *, after_equal: bool = False
 ) -> Ints:
     """Counts the events before each query's time, including earlier entities' events."""

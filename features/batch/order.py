@@ -11,7 +11,7 @@ Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 
 _KEY_BITS = 63
-_BLOCK = 1 << 18
+_BLOCK_ROWS = 1 << 18
 """Rows to pack per batch. Batching avoids slow allocations of large temporary arrays."""
 
 
@@ -47,17 +47,17 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
 def argsort_by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:
     """Returns the indices that sort rows by (code, number), and each sorted row's pair id."""
     order = argsort_by_code_and_time(codes, numbers)
-    return order, np.cumsum(_changes(codes[order], numbers[order]))
+    return order, np.cumsum(_change_mask(codes[order], numbers[order]))
 
 
 def run_starts(*columns: Ints) -> Ints:
     """Returns the start index of each run of identical rows."""
-    is_start = _changes(*columns)
+    is_start = _change_mask(*columns)
     is_start[:1] = True
     return np.flatnonzero(is_start)
 
 
-def _changes(*columns: Ints) -> Mask:
+def _change_mask(*columns: Ints) -> Mask:
     """Returns a mask of the rows that differ from the previous row."""
     changes = np.zeros(len(columns[0]), dtype=bool)
     for column in columns:
@@ -74,7 +74,7 @@ def _find_ties(packed: Ints, row_bits: int) -> Mask:
     return joined
 
 
-def blocks(size: int, max_rows: int = _BLOCK) -> Iterator[slice]:
+def blocks(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
     """Splits ``size`` rows into slices of at most ``max_rows`` rows."""
     return (slice(i, min(i + max_rows, size)) for i in range(0, size, max_rows))
 

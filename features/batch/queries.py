@@ -116,9 +116,9 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
     −1 means null or unknown. Codes follow key order, so events sorted by key are also sorted by
     code. Both sides must have the same key columns, in order and type.
     """
-    spine_codes, event_codes, size = _codes(spine[0], events[0])
+    spine_codes, event_codes, size = _factorize(spine[0], events[0])
     for left, right in zip(spine[1:], events[1:], strict=True):
-        a, b, cardinality = _codes(left, right)
+        a, b, cardinality = _factorize(left, right)
         spine_codes, event_codes = (
             _combine_codes(spine_codes, a, cardinality),
             _combine_codes(event_codes, b, cardinality),
@@ -132,13 +132,13 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
     return spine_codes, event_codes, size
 
 
-def _codes(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
+def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
     distinct = left.unique().drop_null()
     distinct = distinct.take(pc.sort_indices(distinct))
-    return _numbers(left, distinct), _numbers(right, distinct), len(distinct)
+    return _look_up_codes(left, distinct), _look_up_codes(right, distinct), len(distinct)
 
 
-def _numbers(column: pa.Array, distinct: pa.Array) -> Ints:
+def _look_up_codes(column: pa.Array, distinct: pa.Array) -> Ints:
     codes = pc.fill_null(pc.index_in(column, value_set=distinct, skip_nulls=True), -1)
     return np.asarray(codes.to_numpy(zero_copy_only=False), dtype=np.int64)
 

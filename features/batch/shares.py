@@ -22,7 +22,7 @@ from tondo.features.algebra.compiled import (
     plain_values,
     to_plain_list,
 )
-from tondo.features.algebra.exact import NO_SPECIALS, NonFiniteCounts, ScaledInt, normalize
+from tondo.features.algebra.exact import ALL_FINITE, NonFiniteCounts, ScaledInt, normalize
 from tondo.features.algebra.kinds import Count, Ends, Extreme, FloatSum, IntSum, Partial, Variance
 from tondo.features.algebra.state import EntityState, add_to_tiles
 from tondo.features.algebra.view import (
@@ -100,7 +100,7 @@ def _float_sums(runs: EventRuns) -> list[Partial]:
         zip(
             _counts(runs),
             _scaled_sums(runs, integers),
-            _specials(runs, numbers, finite),
+            _count_non_finite(runs, numbers, finite),
             strict=True,
         )
     )
@@ -115,7 +115,7 @@ def _variances(runs: EventRuns) -> list[Partial]:
         finite = np.ones(len(numbers), dtype=bool)
         integers = scale_integers(numbers.astype(np.int64))
     sums, squares = _scaled_sums(runs, integers), _scaled_sums(runs, square_exactly(integers))
-    specials = _specials(runs, numbers, finite)
+    specials = _count_non_finite(runs, numbers, finite)
     return list(zip(_counts(runs), sums, squares, specials, strict=True))
 
 
@@ -134,7 +134,7 @@ def _extremes(runs: EventRuns) -> list[Partial]:
     ]
 
 
-def _ends(runs: EventRuns) -> list[Partial]:
+def _first_last_partials(runs: EventRuns) -> list[Partial]:
     """Computes first/last partials, merging only events that could be among the k."""
     k, times = runs.slot.spec.k or 1, runs.times
     sizes = runs.ends - runs.starts
@@ -187,21 +187,23 @@ def _scaled_sums(runs: EventRuns, integers: ScaledIntegers) -> list[ScaledInt]:
     return [normalize(total, exponent) for total in _totals(runs, integers)]
 
 
-def _specials(runs: EventRuns, numbers: npt.NDArray[Any], finite: Mask) -> list[NonFiniteCounts]:
+def _count_non_finite(
+    runs: EventRuns, numbers: npt.NDArray[Any], finite: Mask
+) -> list[NonFiniteCounts]:
     if finite.all():
-        return [NO_SPECIALS] * len(runs.starts)
+        return [ALL_FINITE] * len(runs.starts)
     kinds = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
     counts = zip(*(runs.sums(kind.astype(np.int64)) for kind in kinds), strict=True)
-    return [NonFiniteCounts(*run) if any(run) else NO_SPECIALS for run in counts]
+    return [NonFiniteCounts(*run) if any(run) else ALL_FINITE for run in counts]
 
 
-BY_COLUMN: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
+VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
     Count: _counts,
     IntSum: _int_sums,
     FloatSum: _float_sums,
     Variance: _variances,
     Extreme: _extremes,
-    Ends: _ends,
+    Ends: _first_last_partials,
 }
 """The vectorized implementation for each algebra class."""
 
@@ -258,7 +260,7 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
     rows, entities, keys = _group_by_entity(parts, times, ~is_future)
     if not len(rows):
         return TileUpdates([], [], [[] for _ in algebra.slots], future_events)
-    block = _Block(algebra.source, columns, times, rows, entities)
+    block = _EventBlock(algebra.source, columns, times, rows, entities)
     newest = np.maximum.reduceat(available[rows], run_starts(entities)).tolist()
     return TileUpdates(
         keys, newest, [block.shares(slot, settled) for slot in algebra.slots], future_events
@@ -266,7 +268,7 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
 
 
 @dataclass(frozen=True, slots=True)
-class _Block:
+class _EventBlock:
     """Event columns, with row indices sorted by entity and time."""
 
     source: Source
@@ -278,7 +280,7 @@ class _Block:
     def shares(self, slot: CompiledAggregation, settled: int | None) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
-        by_column = BY_COLUMN.get(type(slot.inner))
+        by_column = VECTORIZED_AGGREGATORS.get(type(slot.inner))
         is_plain = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if by_column is None or not is_plain:
             return self._aggregate_row_by_row(slot, inputs)

@@ -76,12 +76,14 @@ class Sums:
     def variance(self) -> AggregateResult:
         """Returns the sample variance, or null with fewer than two values."""
         counts = np.maximum(self._counts, 2)
-        exponent = 2 * self._whole.exponent
-        squares = _totals(self._intervals, square_exactly(self._whole))
+        exponent = 2 * self._integers.exponent
+        squares = _totals(self._intervals, square_exactly(self._integers))
 
         def block_variance(block: slice) -> Floats:
             n = counts[block]
-            spread = _spread(n, _slice_columns(self._totals, block), _slice_columns(squares, block))
+            spread = _variance_numerator(
+                n, _slice_columns(self._totals, block), _slice_columns(squares, block)
+            )
             return quotient(resolve_carries(spread), exponent, (n, n - 1))
 
         variances = map_blocks(len(counts), block_variance)
@@ -112,7 +114,7 @@ class Sums:
         return np.asarray(values.to_numpy(zero_copy_only=False))
 
     @cached_property
-    def _whole(self) -> ScaledIntegers:
+    def _integers(self) -> ScaledIntegers:
         if not self._is_float:
             return scale_integers(self._numbers)
         finite = self._finite
@@ -120,13 +122,13 @@ class Sums:
 
     @cached_property
     def _totals(self) -> list[Ints]:
-        return _totals(self._intervals, self._whole, self._signs)
+        return _totals(self._intervals, self._integers, self._signs)
 
     def _float_sums(self, divisors: Sequence[Ints]) -> Floats:
-        sums = _quotients(self._totals, self._whole.exponent, divisors)
-        return sums if self._finite.all() else self._with_specials(sums)
+        sums = _quotients(self._totals, self._integers.exponent, divisors)
+        return sums if self._finite.all() else self._apply_non_finite(sums)
 
-    def _with_specials(self, sums: Floats) -> Floats:
+    def _apply_non_finite(self, sums: Floats) -> Floats:
         signs = self._signs
         has_nan, has_pos_inf, has_neg_inf = (
             _count(self._intervals.chosen(mask), None if signs is None else signs[mask]) > 0
@@ -166,7 +168,9 @@ def _slice_columns(columns: Sequence[Ints], block: slice) -> list[Ints]:
     return [column[block] for column in columns]
 
 
-def _spread(counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]) -> list[Ints]:
+def _variance_numerator(
+    counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]
+) -> list[Ints]:
     """Returns the digits of n·Σx² − (Σx)², before carry propagation."""
     total, square = resolve_carries(totals).digits, resolve_carries(squares).digits
     size = max(len(square), 2 * len(total) - 1)

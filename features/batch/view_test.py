@@ -50,7 +50,7 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
         if missing := events.column(name).null_count:
             _log.warning("%d of the rows have no %s, so features do not count them", missing, name)
-    columns = dict(zip(view.entity.keys, _key(view, rows, key), strict=True))
+    columns = dict(zip(view.entity.keys, _resolve_key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
     spine[AS_OF] = pa.array([_parse_as_of(at)], to_arrow("time"))
@@ -199,7 +199,7 @@ def events_table(
     return pa.table(arrays)
 
 
-def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tuple[Any, ...]:
+def _resolve_key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tuple[Any, ...]:
     if key is not None:
         key = python_value(key)
         parts = key if isinstance(key, (tuple, list)) else (key,)

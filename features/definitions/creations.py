@@ -11,7 +11,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-_FOLDER = Path(__file__).parents[1]
+_FEATURES_DIR = Path(__file__).parents[1]
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ def record(definition: Any) -> None:
     creations = _creations.get()
     if creations is None:
         return
-    frames = list(_stack(inspect.currentframe()))[3:]  # above __post_init__ and __init__
+    frames = list(_walk_stack(inspect.currentframe()))[3:]  # above __post_init__ and __init__
     original = None
     while frames[0].f_globals is vars(dataclasses):
         frame = frames.pop(0)
@@ -61,12 +61,12 @@ def record(definition: Any) -> None:
             line=module.f_lineno,
             original=original,
             is_original_bound=any(value is original for value in module.f_globals.values()),
-            is_internal=Path(frames[0].f_code.co_filename).is_relative_to(_FOLDER),
+            is_internal=Path(frames[0].f_code.co_filename).is_relative_to(_FEATURES_DIR),
         )
     )
 
 
-def _stack(frame: FrameType | None) -> Iterator[FrameType]:
+def _walk_stack(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
         yield frame
         frame = frame.f_back

@@ -58,7 +58,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     """Builds a service's plan. All of its sources must have a schema."""
     members = ServiceMembers(library, service)
     views = tuple(members.view_plans())
-    requests = _request_plans(members, views)
+    requests = _build_request_plans(members, views)
     _check_columns(service.name, views, requests)
     dtypes = _all_dtypes(views, requests)
     defaults = _validate_defaults(service, dtypes)
@@ -171,9 +171,9 @@ class ServiceMembers:
         if isinstance(member, ViewRole):
             return
         for ref in read_features(member.features[feature]):
-            yield self._reference(role, feature, ref)
+            yield self._resolve_reference(role, feature, ref)
 
-    def _reference(self, role: str, feature: str, ref: str) -> tuple[str, str]:
+    def _resolve_reference(self, role: str, feature: str, ref: str) -> tuple[str, str]:
         address, colon, name = ref.rpartition(":")
         if not colon:
             return role, ref
@@ -234,14 +234,18 @@ def _features(member: Member) -> Mapping[str, Any]:
     return member.view.features if isinstance(member, ViewRole) else member.features
 
 
-def _request_plans(members: ServiceMembers, views: Sequence[ViewPlan]) -> tuple[RequestPlan, ...]:
+def _build_request_plans(
+    members: ServiceMembers, views: Sequence[ViewPlan]
+) -> tuple[RequestPlan, ...]:
     schema = {f"@{p.role}:{name}": p.dtypes[name] for p in views for name in p.features}
     plans = []
     requests = members.request_views()
-    quantities = _quantities(views) if requests else {}
+    quantities = _collect_quantities(views) if requests else {}
     for role, view in requests.items():
         features = tuple(members.needed[role])
-        plan = _request_plan(_with_units(view, features, quantities), features, schema)
+        plan = _build_request_plan(
+            _convert_view_units(view, features, quantities), features, schema
+        )
         schema |= {f"@{role}:{name}": dtype for name, dtype in plan.dtypes.items()}
         plans.append(plan)
     return tuple(plans)
@@ -254,9 +258,9 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     """
     if not isinstance(expr, Call):
         return expr
-    quantities = _quantities(plan.views)
+    quantities = _collect_quantities(plan.views)
     for request in plan.requests:
-        _with_units(request.view, request.features, quantities)
+        _convert_view_units(request.view, request.features, quantities)
     dtypes = {output.column: output.dtype for output in plan.outputs}
     column_quantities = {
         each.column: quantities[each.ref] for each in plan.outputs if each.ref in quantities
@@ -264,7 +268,7 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     return Units(dtypes, measured=column_quantities).convert(expr)
 
 
-def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
+def _collect_quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
     """Returns the quantity that each feature measures, by ``role:feature``."""
     quantities: dict[str, Quantity] = {}
     for plan in views:
@@ -273,7 +277,7 @@ def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
     return quantities
 
 
-def _with_units(
+def _convert_view_units(
     view: RequestView, features: tuple[str, ...], quantities: dict[str, Quantity]
 ) -> RequestView:
     """Converts a view's durations to the units of the features they are combined with.
@@ -291,7 +295,7 @@ def _with_units(
     return replace(view, features=converted)
 
 
-def _request_plan(
+def _build_request_plan(
     view: RequestView, features: tuple[str, ...], other_views: Mapping[str, DType]
 ) -> RequestPlan:
     order = view.evaluation_order()

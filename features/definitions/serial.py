@@ -25,14 +25,14 @@ from tondo.features.outside.places import EXTERNAL_TYPES
 from tondo.features.values.checks import BareNumber
 from tondo.features.values.frozen import FrozenMap
 
-_OPTIONAL = frozenset(
+_OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
     | {"sheet", "units", "read_as", "optional", "unique"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _PLAIN_MAPS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
-_DURATIONS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
+_DURATION_FIELDS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
 
@@ -43,7 +43,9 @@ def to_data(obj: Any) -> Any:
         return int(obj) if type(obj) is BareNumber else obj
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
     data = {name: _encode_field(name, value) for name, value in values.items()}
-    return {"is": form.name} | {n: part for n, part in data.items() if part or n not in _OPTIONAL}
+    return {"is": form.name} | {
+        n: part for n, part in data.items() if part or n not in _OPTIONAL_FIELDS
+    }
 
 
 def from_data(data: Any) -> Any:
@@ -77,7 +79,7 @@ def _encode_field(field: str, value: Any) -> Any:
 def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
     if field in ("value", "default"):
         return _decode_scalar(data)
-    if field in _DURATIONS and type(data) is int and form.name != "plan":
+    if field in _DURATION_FIELDS and type(data) is int and form.name != "plan":
         return Duration(data)
     if field in form.maps and data is not None:
         convert = _decode_scalar if field in _PLAIN_MAPS else from_data
@@ -127,16 +129,18 @@ def _form(name: str, kind: type, *maps: str) -> _StoredForm:
     )
 
 
-def _plan(**parts: Any) -> ServicePlan:
+def _decode_plan(**parts: Any) -> ServicePlan:
     maps = {name: FrozenMap(parts.get(name, {})) for name in ("defaults", "unread")}
     return ServicePlan(**parts | maps)
 
 
-def _lit(value: Any, dtype: str | None, unit: int | None = None) -> Lit:
+def _decode_literal(value: Any, dtype: str | None, unit: int | None = None) -> Lit:
     return Lit(value, dtype) if unit is None else DurationLit(value, dtype, unit)
 
 
-def _view_plan(role: str, view: Any, keys: tuple[str, ...], features: tuple[str, ...]) -> ViewPlan:
+def _decode_view_plan(
+    role: str, view: Any, keys: tuple[str, ...], features: tuple[str, ...]
+) -> ViewPlan:
     return ViewPlan.of(role, view, keys, features)
 
 
@@ -156,15 +160,17 @@ _FORMS: dict[type, _StoredForm] = {
     Ref: _form("ref", Ref),
     RequestPlan: _form("request_plan", RequestPlan, "schema"),
     RequestView: _form("request_view", RequestView, "request", "features"),
-    ServicePlan: _StoredForm("plan", _plan, _form("", ServicePlan).fields, ("defaults", "unread")),
+    ServicePlan: _StoredForm(
+        "plan", _decode_plan, _form("", ServicePlan).fields, ("defaults", "unread")
+    ),
     Source: _form("source", Source, "schema", "units", "read_as"),
     ViewPlan: _StoredForm(
         "view_plan",
-        _view_plan,
+        _decode_view_plan,
         {"role": "role", "view": "view", "keys": "key_columns", "features": "features"},
     ),
     ViewRole: _form("role", ViewRole, "key"),
     **{kind: _form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
 _FORMS_BY_NAME = {form.name: form for form in _FORMS.values()}
-_FORMS_BY_NAME["lit"] = _StoredForm("lit", _lit, _FORMS[DurationLit].fields)
+_FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS[DurationLit].fields)

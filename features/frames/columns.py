@@ -34,8 +34,8 @@ from tondo.features.language.units import says_microseconds
 
 CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
 """The exceptions that Arrow raises for values it cannot convert."""
-_NUMBERS = frozenset({"int", "float"})
-_TIMES = frozenset({"time", "local time", "date", "text"})
+_NUMERIC_KINDS = frozenset({"int", "float"})
+_TIME_KINDS = frozenset({"time", "local time", "date", "text"})
 _short_repr = reprlib.Repr()
 _short_repr.maxstring = _short_repr.maxother = 80
 
@@ -168,10 +168,10 @@ def _stored_type(kind: pa.DataType) -> pa.DataType:
         return kind if is_text else _stored_type(kind.value_type)
     if pa.types.is_fixed_size_list(kind):
         kind = pa.list_(kind.value_field)
-    return _map_child_types(kind, _stored_part)
+    return _map_child_types(kind, _stored_child_type)
 
 
-def _stored_part(kind: pa.DataType) -> pa.DataType:
+def _stored_child_type(kind: pa.DataType) -> pa.DataType:
     return _stored_type(kind.value_type if pa.types.is_dictionary(kind) else kind)
 
 
@@ -200,13 +200,13 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
         )
     values = [python_value(value) for value in values]
     kinds = _kinds(values)
-    if not kinds <= _NUMBERS:
+    if not kinds <= _NUMERIC_KINDS:
         values = [None if is_nan(value) else value for value in values]
-    if (array := _array(values, kinds)) is not None:
+    if (array := _try_to_array(values, kinds)) is not None:
         return _from_arrow(name, array)
     texts = _to_strings(values)
     # Text in ISO 8601 says for each time whether it has a zone, so features can read it.
-    is_readable = len(kinds) > 1 and kinds <= _TIMES
+    is_readable = len(kinds) > 1 and kinds <= _TIME_KINDS
     problem = None if is_readable else _conversion_error(name, values)
     return FrameColumn(name, texts, texts, is_text_copy=True, problem=problem)
 
@@ -215,22 +215,22 @@ def _kinds(values: Sequence[Any]) -> set[str]:
     return {kind_of_value(value) for value in values if value is not None and not is_nan(value)}
 
 
-def _array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
+def _try_to_array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
     """Converts values to an Arrow array, or returns None if they have no common type."""
-    for convert in _conversions(kinds):
+    for convert in _candidate_converters(kinds):
         with suppress(*CONVERSION_ERRORS):
             return convert(values)
     return None
 
 
-def _conversions(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.Array]]:
+def _candidate_converters(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.Array]]:
     """Returns candidate converters for these value kinds, least lossy first."""
     nan_as_null = partial(pa.array, from_pandas=True)
     if kinds == {"int"}:
         return [pa.array, nan_as_null, partial(nan_as_null, type=pa.uint64())]
-    if kinds <= _NUMBERS:
+    if kinds <= _NUMERIC_KINDS:
         return [pa.array]
-    if kinds <= {"decimal", *_NUMBERS}:
+    if kinds <= {"decimal", *_NUMERIC_KINDS}:
         as_floats = _elementwise(
             lambda number: number if isinstance(number, int) else float(number)
         )
@@ -260,13 +260,13 @@ def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     good, bad = 0, len(values)
     while bad - good > 1:
         middle = (good + bad) // 2
-        if _array(values[:middle], _kinds(values[:middle])) is None:
+        if _try_to_array(values[:middle], _kinds(values[:middle])) is None:
             bad = middle
         else:
             good = middle
     value = values[bad - 1]
     prefix = f"column {name!r}, row {bad}: {_short_repr.repr(value)}"
-    if _array([value], _kinds([value])) is None:
+    if _try_to_array([value], _kinds([value])) is None:
         hint = "Use valid Unicode strings, timestamps, or numbers of at most 64 bits."
         return BadInput(f"{prefix} is not a value that features can read", hint)
     first = next(each for each in values if each is not None and not is_nan(each))

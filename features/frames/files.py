@@ -19,9 +19,9 @@ from tondo.features.frames.frame import Frame
 from tondo.features.reading.names import match_columns
 
 FILE_NAMES = ("rows.parquet", "rows.json")
-_PROBLEM = b"tondo.problem"
+_ERROR_METADATA_KEY = b"tondo.problem"
 """The column metadata key that records why features cannot read the column."""
-_ROW = "__row_of_frame"
+_ROW_INDEX_COLUMN = "__row_of_frame"
 _log = logging.getLogger("tondo")
 
 
@@ -40,7 +40,7 @@ def _untyped_if_empty(column: FrameColumn) -> FrameColumn:
 
 def _field(column: FrameColumn) -> pa.Field:
     problem = column.problem
-    metadata = problem and {_PROBLEM: orjson.dumps([problem.what, problem.hint])}
+    metadata = problem and {_ERROR_METADATA_KEY: orjson.dumps([problem.what, problem.hint])}
     return pa.field(column.name, column.stored.type, metadata=metadata)
 
 
@@ -56,7 +56,7 @@ def write_frame(frame: Frame, folder: Path) -> Path:
     return parquet
 
 
-def with_views(column: FrameColumn) -> FrameColumn:
+def restore_string_views(column: FrameColumn) -> FrameColumn:
     """Restores ``string_view`` storage if the column originally used it.
 
     Ingestion deduplicates by file content, so the bytes must match what earlier releases wrote.
@@ -71,10 +71,14 @@ def with_views(column: FrameColumn) -> FrameColumn:
 
 def check_readable(file_name: str, schema: pa.Schema, needed: Iterable[str]) -> None:
     """Raises BadInput if a required column holds stringified, unconvertible values."""
-    marked = {field.name: field.metadata for field in schema if _PROBLEM in (field.metadata or {})}
+    marked = {
+        field.name: field.metadata
+        for field in schema
+        if _ERROR_METADATA_KEY in (field.metadata or {})
+    }
     for name in match_columns(file_name, needed, schema.names).values() if marked else ():
         if name in marked:
-            raise BadInput(*orjson.loads(marked[name][_PROBLEM]))
+            raise BadInput(*orjson.loads(marked[name][_ERROR_METADATA_KEY]))
 
 
 def with_row_numbers(frame: Frame) -> Frame:
@@ -82,7 +86,9 @@ def with_row_numbers(frame: Frame) -> Frame:
     if not frame.columns:
         return frame
     numbers = pa.array(np.arange(frame.rows))
-    return replace(frame, columns=[*frame.columns, FrameColumn(_ROW, numbers, numbers)])
+    return replace(
+        frame, columns=[*frame.columns, FrameColumn(_ROW_INDEX_COLUMN, numbers, numbers)]
+    )
 
 
 def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
@@ -92,7 +98,7 @@ def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
     """
     if not frame.columns:
         return result
-    positions = result[_ROW] if _ROW in result.column_names else None
+    positions = result[_ROW_INDEX_COLUMN] if _ROW_INDEX_COLUMN in result.column_names else None
     input_schema = _round_trip_schema(stored_table(frame).schema)
     names, arrays = result.column_names[: len(input_schema)], result.columns[: len(input_schema)]
     result_columns = iter(zip(names, arrays, input_schema.types, strict=True))
@@ -101,7 +107,7 @@ def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
         name, values, kind = next(result_columns) if column.name else ("", None, None)
         if values is not None and values.type != kind:
             columns.append(FrameColumn(name, values, values))
-        elif name != _ROW:
+        elif name != _ROW_INDEX_COLUMN:
             columns.append(_take_rows(replace(column, name=name), positions))
     for column in columns:
         if column.is_text_copy:

@@ -57,7 +57,7 @@ def read_frame(rows: Any) -> Frame:
         columns = zip(table.column_names, table.columns, strict=True)
         return _from_columns([(n, c) for n, c in columns if not is_index(n)], table.num_rows)
     if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
-        return _from_rows(_mappings(rows))
+        return _from_rows(_to_mappings(rows))
     raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _TABLE_HINT)
 
 
@@ -82,7 +82,7 @@ def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str
     if isinstance(rows, Iterable) and not (
         is_table(rows) or isinstance(rows, Mapping | str | bytes)
     ):
-        return [python_value(row) for row in _mappings(rows)]
+        return [python_value(row) for row in _to_mappings(rows)]
     frame = read_frame(rows)
     columns = {}
     for column in frame.columns:
@@ -105,7 +105,7 @@ def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict
         if len(rows) != 1:
             raise BadInput(f"{name} has {len(rows)} rows, not one", "Pass one row at a time.")
         return rows[0]
-    if (mapping := _mapping(row)) is None:
+    if (mapping := _to_mapping(row)) is None:
         raise BadInput(f"{name} is of type {type(row).__name__}, not a row", _ROW_HINT)
     return {_name_of(column): python_value(value) for column, value in mapping.items()}
 
@@ -159,7 +159,7 @@ def _from_pandas(frame: Any) -> Frame:
         ]
         if not same_name_columns:
             columns.append((label, values))
-        elif not _is_same(same_name_columns[0], values):
+        elif not _values_equal(same_name_columns[0], values):
             raise BadInput(
                 f"the index {_name_of(label)!r} differs from the column of that name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
@@ -167,7 +167,7 @@ def _from_pandas(frame: Any) -> Frame:
     return _from_columns(columns, len(frame))
 
 
-def _is_same(column: Any, level: Any) -> bool:
+def _values_equal(column: Any, level: Any) -> bool:
     """Checks whether a column and an index level have equal values, ignoring dtypes."""
     a, b = (
         [None if is_nan(value) else python_value(value) for value in values.tolist()]
@@ -254,10 +254,10 @@ def _from_rows(rows: Sequence[Mapping[Any, Any]]) -> Frame:
     return _from_columns([(name, [row.get(name) for row in rows]) for name in names], len(rows))
 
 
-def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
+def _to_mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
     mappings = []
     for row in rows:
-        if (mapping := _mapping(row)) is None:
+        if (mapping := _to_mapping(row)) is None:
             description = repr(row)
             if len(description) > 80 or "\n" in description:
                 description = f"a value of type {type(row).__name__}"
@@ -266,7 +266,7 @@ def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
     return mappings
 
 
-def _mapping(row: Any) -> Mapping[Any, Any] | None:
+def _to_mapping(row: Any) -> Mapping[Any, Any] | None:
     """Converts a row to a mapping, or returns None if its fields have no names."""
     if isinstance(row, Mapping):
         return row

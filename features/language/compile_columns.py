@@ -41,7 +41,7 @@ NUMPY: dict[DType, Any] = {
     "time": np.int64,
 }
 
-_VECTORS = ("list<float>", "list<int>")
+_VECTOR_TYPES = ("list<float>", "list<int>")
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,12 +106,12 @@ def from_array(array: pa.Array | pa.ChunkedArray, dtype: DType) -> Cells:
     """Converts an Arrow column to NumPy values and a null mask."""
     array = as_dtype(array, dtype)
     nulls = np.asarray(array.is_null().to_numpy(zero_copy_only=False), dtype=bool)
-    return Cells(_values(array, dtype), nulls, np.zeros(len(array), dtype=bool))
+    return Cells(_to_numpy(array, dtype), nulls, np.zeros(len(array), dtype=bool))
 
 
-def _values(array: pa.Array, dtype: DType) -> Array:
-    if dtype in _VECTORS and not array.values.null_count:
-        return _vectors(array)
+def _to_numpy(array: pa.Array, dtype: DType) -> Array:
+    if dtype in _VECTOR_TYPES and not array.values.null_count:
+        return _to_vectors(array)
     if dtype not in NUMPY:
         return np.array([*array.to_pylist(), None], dtype=object)[:-1]
     if dtype == "time":
@@ -120,7 +120,7 @@ def _values(array: pa.Array, dtype: DType) -> Array:
     return np.asarray(filled.to_numpy(zero_copy_only=False), dtype=NUMPY[dtype])
 
 
-def _vectors(lists: pa.ListArray) -> Array:
+def _to_vectors(lists: pa.ListArray) -> Array:
     """Converts numeric lists to NumPy arrays, which use less memory than Python lists."""
     numbers = lists.values.to_numpy()
     vectors = np.empty(len(lists), dtype=object)
@@ -150,10 +150,10 @@ def _compile(tree: TypedExpr) -> _Step:
     if isinstance(node, QueryTime):
         return _read(_QUERY_TIME)
     if isinstance(node, Lit):
-        return _constant(node.value, tree.dtype)
+        return _compile_constant(node.value, tree.dtype)
     assert isinstance(node, Call)
     steps = [_compile(arg) for arg in tree.args]
-    operation = _SPECIAL.get(node.op) or _strict(tree)
+    operation = _NULL_AWARE_OPS.get(node.op) or _compile_strict(tree)
     return lambda cells, size: operation(*(step(cells, size) for step in steps))
 
 
@@ -161,7 +161,7 @@ def _read(name: str) -> _Step:
     return lambda cells, size: cells[name]
 
 
-def _constant(value: Any, dtype: DType) -> _Step:
+def _compile_constant(value: Any, dtype: DType) -> _Step:
     def step(cells: Environment, size: int) -> Cells:
         kind = NUMPY.get(dtype, object)
         filler = value if value is not None else (None if kind is object else 0)
@@ -171,10 +171,10 @@ def _constant(value: Any, dtype: DType) -> _Step:
     return step
 
 
-def _strict(tree: TypedExpr) -> Callable[..., Cells]:
+def _compile_strict(tree: TypedExpr) -> Callable[..., Cells]:
     node = tree.node
     assert isinstance(node, Call)
-    vector = _vector_of(node, tree)
+    vector = _find_kernel(node, tree)
     return _vectorize(vector) if vector else _map_rows(function_of(node, tree), tree.dtype)
 
 
@@ -251,7 +251,7 @@ def _or(a: Cells, b: Cells) -> Cells:
     return Cells(is_true, (a.nulls | b.nulls) & ~is_true, a.errors | b.errors)
 
 
-_SPECIAL: dict[str, Callable[..., Cells]] = {
+_NULL_AWARE_OPS: dict[str, Callable[..., Cells]] = {
     "and": _and,
     "fill_null": _fill_null,
     "if": _choose,
@@ -259,10 +259,10 @@ _SPECIAL: dict[str, Callable[..., Cells]] = {
     "or": _or,
 }
 
-_Vector = Callable[..., tuple[Array, Mask | None, Mask | None]]
+_Kernel = Callable[..., tuple[Array, Mask | None, Mask | None]]
 
 
-def _vector_of(node: Call, tree: TypedExpr) -> _Vector | None:
+def _find_kernel(node: Call, tree: TypedExpr) -> _Kernel | None:
     source = tree.args[0].dtype
     if node.op == "cast":
         return _CASTS.get((source, tree.dtype))
@@ -270,19 +270,19 @@ def _vector_of(node: Call, tree: TypedExpr) -> _Vector | None:
         return _seconds_between
     if source not in NUMPY:
         return None
-    table = _INT if source == "int" else _FLOAT if source == "float" else {}
-    return table.get(node.op) or _ANY.get(node.op)
+    table = _INT_OPS if source == "int" else _FLOAT_OPS if source == "float" else {}
+    return table.get(node.op) or _GENERIC_OPS.get(node.op)
 
 
-def _plain(ufunc: Callable[..., Any]) -> _Vector:
+def _wrap_ufunc(ufunc: Callable[..., Any]) -> _Kernel:
     return lambda *args: (ufunc(*args), None, None)
 
 
-def _null_on_zero_divisor(ufunc: Callable[..., Any]) -> _Vector:
+def _null_on_zero_divisor(ufunc: Callable[..., Any]) -> _Kernel:
     return lambda a, b: (ufunc(a, b), b == 0, None)
 
 
-def _fail_on_int_min(ufunc: Callable[..., Any]) -> _Vector:
+def _fail_on_int_min(ufunc: Callable[..., Any]) -> _Kernel:
     """Wraps a ufunc to flag the minimum int64, which has no positive counterpart, as an error."""
     return lambda a: (ufunc(a), None, a == np.iinfo(np.int64).min)
 
@@ -301,15 +301,15 @@ def _int_mul(a: Array, b: Array) -> tuple[Array, None, Mask]:
     product = a * b
     divisor = np.where(b == 0, 1, b)
     overflow = (b != 0) & (product // divisor != a)
-    return product, None, overflow | _min_by_minus_one(a, b) | _min_by_minus_one(b, a)
+    return product, None, overflow | _is_negation_overflow(a, b) | _is_negation_overflow(b, a)
 
 
-def _min_by_minus_one(a: Array, b: Array) -> Mask:
+def _is_negation_overflow(a: Array, b: Array) -> Mask:
     return np.asarray((a == np.iinfo(np.int64).min) & (b == -1))
 
 
 def _int_floordiv(a: Array, b: Array) -> tuple[Array, Mask, Mask]:
-    return a // np.where(b == 0, 1, b), b == 0, _min_by_minus_one(a, b)
+    return a // np.where(b == 0, 1, b), b == 0, _is_negation_overflow(a, b)
 
 
 def _int_mod(a: Array, b: Array) -> tuple[Array, Mask, None]:
@@ -336,7 +336,7 @@ def _is_in(value: Array, *constants: Array) -> tuple[Array, None, None]:
     return is_in, None, None
 
 
-_INT: dict[str, _Vector] = {
+_INT_OPS: dict[str, _Kernel] = {
     "abs": _fail_on_int_min(np.abs),
     "add": _int_add,
     "floordiv": _int_floordiv,
@@ -345,33 +345,33 @@ _INT: dict[str, _Vector] = {
     "neg": _fail_on_int_min(np.negative),
     "sub": _int_sub,
 }
-_FLOAT: dict[str, _Vector] = {
-    "abs": _plain(np.abs),
-    "add": _plain(np.add),
-    "ceil": _plain(np.ceil),
+_FLOAT_OPS: dict[str, _Kernel] = {
+    "abs": _wrap_ufunc(np.abs),
+    "add": _wrap_ufunc(np.add),
+    "ceil": _wrap_ufunc(np.ceil),
     "div": _null_on_zero_divisor(np.true_divide),
-    "floor": _plain(np.floor),
+    "floor": _wrap_ufunc(np.floor),
     "floordiv": _null_on_zero_divisor(np.floor_divide),
     "mod": _null_on_zero_divisor(np.mod),
-    "mul": _plain(np.multiply),
-    "neg": _plain(np.negative),
+    "mul": _wrap_ufunc(np.multiply),
+    "neg": _wrap_ufunc(np.negative),
     "sqrt": _sqrt,
-    "sub": _plain(np.subtract),
+    "sub": _wrap_ufunc(np.subtract),
 }
-_ANY: dict[str, _Vector] = {
-    **{name: _plain(function) for name, function in TIME_PARTS.items()},
+_GENERIC_OPS: dict[str, _Kernel] = {
+    **{name: _wrap_ufunc(function) for name, function in TIME_PARTS.items()},
     "clip": _clip,
-    "eq": _plain(np.equal),
-    "ge": _plain(np.greater_equal),
-    "gt": _plain(np.greater),
+    "eq": _wrap_ufunc(np.equal),
+    "ge": _wrap_ufunc(np.greater_equal),
+    "gt": _wrap_ufunc(np.greater),
     "in_zone": local_times,
     "is_in": _is_in,
-    "le": _plain(np.less_equal),
-    "lt": _plain(np.less),
-    "ne": _plain(np.not_equal),
-    "not": _plain(np.logical_not),
+    "le": _wrap_ufunc(np.less_equal),
+    "lt": _wrap_ufunc(np.less),
+    "ne": _wrap_ufunc(np.not_equal),
+    "not": _wrap_ufunc(np.logical_not),
 }
-_CASTS: dict[tuple[DType, DType], _Vector] = {
+_CASTS: dict[tuple[DType, DType], _Kernel] = {
     ("bool", "float"): lambda a: (a.astype(np.float64), None, None),
     ("bool", "int"): lambda a: (a.astype(np.int64), None, None),
     ("int", "float"): lambda a: (a.astype(np.float64), None, None),

@@ -41,11 +41,11 @@ def _compile(value: TypedExpr) -> RowFunction:
         return lambda row, q: q
     assert isinstance(node, Call)
     args = [_compile(arg) for arg in value.args]
-    special = _SPECIAL.get(node.op)
-    return special(args) if special else _strict(function_of(node, value), args)
+    special = _NULL_AWARE_OPS.get(node.op)
+    return special(args) if special else _propagate_nulls(function_of(node, value), args)
 
 
-def _strict(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
+def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
     """Wraps a function so that it returns null if any argument is null."""
     if len(args) == 1:
         return _strict_unary(function, args[0])
@@ -97,7 +97,7 @@ def _choose(args: list[RowFunction]) -> RowFunction:
     return lambda row, q: then(row, q) if condition(row, q) else otherwise(row, q)
 
 
-def _logic(decisive: bool) -> Callable[[list[RowFunction]], RowFunction]:
+def _logical_operator(decisive: bool) -> Callable[[list[RowFunction]], RowFunction]:
     """Builds three-valued ``and`` (if ``decisive`` is False) or ``or`` (if it is True)."""
 
     def build(args: list[RowFunction]) -> RowFunction:
@@ -114,12 +114,12 @@ def _logic(decisive: bool) -> Callable[[list[RowFunction]], RowFunction]:
     return build
 
 
-_SPECIAL: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
-    "and": _logic(False),
+_NULL_AWARE_OPS: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
+    "and": _logical_operator(False),
     "fill_null": _fill_null,
     "if": _choose,
     "is_null": _is_null,
-    "or": _logic(True),
+    "or": _logical_operator(True),
 }
 
 
@@ -130,7 +130,7 @@ def function_of(node: Call, value: TypedExpr) -> Callable[..., Any]:
         return scalar.CASTS[source, value.dtype]
     if node.op == "sub" and source == "time":
         return scalar.seconds_between
-    function = (_INT.get(node.op) if source == "int" else None) or _ANY[node.op]
+    function = (_INT_OPS.get(node.op) if source == "int" else None) or _GENERIC_OPS[node.op]
     return (lambda value: function(value, *node.params)) if node.params else function
 
 
@@ -138,7 +138,7 @@ def _with_overflow_check(function: Callable[..., int]) -> Callable[..., int]:
     return lambda *args: scalar.check_int64(function(*args))
 
 
-_INT: dict[str, Callable[..., Any]] = {
+_INT_OPS: dict[str, Callable[..., Any]] = {
     "abs": _with_overflow_check(abs),
     "add": _with_overflow_check(operator.add),
     "floordiv": lambda a, b: scalar.check_int64(a // b) if b else None,
@@ -146,7 +146,7 @@ _INT: dict[str, Callable[..., Any]] = {
     "neg": _with_overflow_check(operator.neg),
     "sub": _with_overflow_check(operator.sub),
 }
-_ANY: dict[str, Callable[..., Any]] = {
+_GENERIC_OPS: dict[str, Callable[..., Any]] = {
     **scalar.TIME_PARTS,
     "abs": abs,
     "add": operator.add,

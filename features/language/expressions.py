@@ -35,7 +35,7 @@ SYMBOLS = {
 }  # fmt: skip
 """The symbols of the binary operations."""
 
-_REFLECTED: dict[np.ufunc, str] = {
+_REFLECTED_METHODS: dict[np.ufunc, str] = {
     np.add: "__radd__", np.subtract: "__rsub__", np.multiply: "__rmul__",
     np.true_divide: "__rtruediv__", np.floor_divide: "__rfloordiv__", np.remainder: "__rmod__",
     np.bitwise_and: "__rand__", np.bitwise_or: "__ror__", np.equal: "__eq__",
@@ -59,7 +59,7 @@ _METHOD_HINTS = {
     "round": "Use floor() or ceil(). For one decimal, write (col('x') * 10 + 0.5).floor() / 10.",
     "total_seconds": "A difference of times is in seconds already. Divide others by seconds(1).",
 }
-_INCOMPLETE = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
+_INCOMPLETE_WHEN_ERROR = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
 
 
 def raising_method(what: str, hint: str) -> Callable[..., NoReturn]:
@@ -109,9 +109,9 @@ class Expr(SuggestsMethods):
         left = inputs[0]
         if isinstance(left, np.ndarray) and left.ndim == 0:  # comparisons wrap their scalar
             left = left[()]
-        is_operator = method == "__call__" and not options and ufunc in _REFLECTED
+        is_operator = method == "__call__" and not options and ufunc in _REFLECTED_METHODS
         if is_operator and isinstance(left, np.generic):
-            result: Expr = getattr(self, _REFLECTED[ufunc])(left)
+            result: Expr = getattr(self, _REFLECTED_METHODS[ufunc])(left)
             return result
         raise DefinitionError(
             f"expressions do not support NumPy's {ufunc.__name__}(), or arrays",
@@ -132,10 +132,10 @@ class Expr(SuggestsMethods):
         return _call("not", self)
 
     def __eq__(self, other: object) -> Expr:  # type: ignore[override]
-        return _call("eq", self, _not_none(other))
+        return _call("eq", self, _reject_none(other))
 
     def __ne__(self, other: object) -> Expr:  # type: ignore[override]
-        return _call("ne", self, _not_none(other))
+        return _call("ne", self, _reject_none(other))
 
     def __hash__(self) -> int:
         return object.__hash__(self)
@@ -454,7 +454,7 @@ def wrap(value: Any) -> Expr:
     return value if isinstance(value, Expr) else lit(value)
 
 
-def _not_none(other: object) -> object:
+def _reject_none(other: object) -> object:
     if other is None:
         raise DefinitionError(
             "a comparison with None is always null", "Use is_null() or is_not_null()."
@@ -491,18 +491,26 @@ class _WhenBuilder(SuggestsMethods):
     _noun = "an incomplete when()"
 
     def _hints(self) -> Mapping[str, str]:
-        return dict.fromkeys((*dir(Expr), "when", "then", "otherwise"), _INCOMPLETE[1])
+        return dict.fromkeys((*dir(Expr), "when", "then", "otherwise"), _INCOMPLETE_WHEN_ERROR[1])
 
-    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(*_INCOMPLETE)
-    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(*_INCOMPLETE)
-    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = raising_method(*_INCOMPLETE)
-    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = raising_method(*_INCOMPLETE)
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(
+        *_INCOMPLETE_WHEN_ERROR
+    )
+    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(
+        *_INCOMPLETE_WHEN_ERROR
+    )
+    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = raising_method(
+        *_INCOMPLETE_WHEN_ERROR
+    )
+    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = raising_method(
+        *_INCOMPLETE_WHEN_ERROR
+    )
 
 
 def reject_incomplete_when(value: Any) -> None:
     """Raises DefinitionError for a ``when`` without its ``otherwise``."""
     if isinstance(value, _WhenBuilder):
-        raise DefinitionError(*_INCOMPLETE)
+        raise DefinitionError(*_INCOMPLETE_WHEN_ERROR)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -33,13 +33,13 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 def dot(a: Numbers, b: Numbers) -> float | None:
     """Returns the dot product, or None if an element is null or the lengths differ."""
-    pair = _pair(a, b)
+    pair = _to_vector_pair(a, b)
     return None if pair is None else _dot(*pair)
 
 
 def cosine(a: Numbers, b: Numbers) -> float | None:
     """Returns the cosine similarity, or None for nulls, zero vectors or unequal lengths."""
-    pair = _pair(a, b)
+    pair = _to_vector_pair(a, b)
     if pair is None:
         return None
     x, y = map(_rescale, pair)
@@ -47,14 +47,14 @@ def cosine(a: Numbers, b: Numbers) -> float | None:
     return clip(_dot(x, y) / math.sqrt(lengths), -1.0, 1.0) if lengths else None
 
 
-def _pair(a: Numbers, b: Numbers) -> tuple[Floats, Floats] | None:
+def _to_vector_pair(a: Numbers, b: Numbers) -> tuple[Floats, Floats] | None:
     try:
-        return (_floats(a), _floats(b)) if len(a) == len(b) else None
+        return (_to_float_array(a), _to_float_array(b)) if len(a) == len(b) else None
     except TypeError:  # one of the numbers is null
         return None
 
 
-def _floats(values: Numbers) -> Floats:
+def _to_float_array(values: Numbers) -> Floats:
     return np.asarray(values if isinstance(values, np.ndarray) else array("d", values), np.float64)
 
 

@@ -67,7 +67,7 @@ def _reject_local_time(expr: Expr) -> None:
         )
 
 
-def _in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtypes = tuple(arg.dtype for arg in args)
     if dtypes != ("time", "str"):
         raise _type_error(expr.op, dtypes, "a timestamp and a time zone name (str)")
@@ -134,7 +134,7 @@ def _type_error(op: str, dtypes: tuple[DType, ...], supported: str) -> Definitio
     )
 
 
-def _arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if expr.op == "sub" and {arg.dtype for arg in args} == {"time"}:
         return TypedExpr(expr, "float", args)
     dtype, args = unify(expr.op, args)
@@ -151,14 +151,14 @@ def _arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     return TypedExpr(expr, dtype, args)
 
 
-def _comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if "<" in dtype:
         raise _type_error(expr.op, (dtype,), "scalar values, not lists or maps")
     return TypedExpr(expr, "bool", args)
 
 
-def _clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if dtype not in ("int", "float", "time"):
         raise _type_error(expr.op, (dtype,), "numbers or times")
@@ -178,7 +178,7 @@ def _common_type(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     return TypedExpr(expr, dtype, args)
 
 
-def _choice(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_conditional(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     condition, *branches = args
     if condition.dtype != "bool":
         raise _type_error("when()", (condition.dtype,), "a bool condition")
@@ -186,7 +186,7 @@ def _choice(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     return TypedExpr(expr, dtype, (condition, *unified))
 
 
-def _accepts(
+def _type_rule(
     accepted: tuple[DType, ...],
     description: str,
     result: DType | None = None,
@@ -210,18 +210,18 @@ def _accepts(
     return rule
 
 
-def _length(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_length(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if args[0].dtype != "str" and not args[0].dtype.startswith("list<"):
         raise _type_error(expr.op, (args[0].dtype,), "a str or a list")
     return TypedExpr(expr, "int", args)
 
 
-def _cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+def _infer_cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     source, target = args[0].dtype, str(expr.params[0])
     if source != target and source != NULL and (source, target) not in CASTS:
         raise DefinitionError(f"{source} cannot be cast to {target}", _cast_hint(source, target))
     if isinstance(args[0].node, Lit) and source not in (target, NULL):
-        _try_constant(args[0].node, source, target)
+        _check_constant_cast(args[0].node, source, target)
     return convert(args[0], target)
 
 
@@ -234,7 +234,7 @@ def _cast_hint(source: DType, target: DType) -> str:
     return f"It can be cast to {', '.join(targets)}." if targets else "Only scalars can be cast."
 
 
-def _try_constant(constant: Lit, source: DType, target: DType) -> None:
+def _check_constant_cast(constant: Lit, source: DType, target: DType) -> None:
     """Raises DefinitionError if a constant cannot be cast to the target type."""
     try:
         CASTS[source, target](constant.value)
@@ -245,35 +245,38 @@ def _try_constant(constant: Lit, source: DType, target: DType) -> None:
         ) from None
 
 
-_LISTS = ("list<float>", "list<int>")
+_VECTOR_TYPES = ("list<float>", "list<int>")
 _RULES: dict[str, Rule] = {
-    **dict.fromkeys(("add", "sub", "mul", "div", "floordiv", "mod"), _arithmetic),
-    **dict.fromkeys(("eq", "ne", "lt", "le", "gt", "ge", "is_in"), _comparison),
+    **dict.fromkeys(("add", "sub", "mul", "div", "floordiv", "mod"), _infer_arithmetic),
+    **dict.fromkeys(("eq", "ne", "lt", "le", "gt", "ge", "is_in"), _infer_comparison),
     **dict.fromkeys(
-        ("and", "or", "not"), _accepts(("bool",), "a bool, such as a comparison", null_as="bool")
+        ("and", "or", "not"), _type_rule(("bool",), "a bool, such as a comparison", null_as="bool")
     ),
-    **dict.fromkeys(("neg", "abs"), _accepts(NUMBERS, "a number")),
+    **dict.fromkeys(("neg", "abs"), _type_rule(NUMBERS, "a number")),
     **dict.fromkeys(
         ("log", "sqrt", "floor", "ceil", "geo_distance"),
-        _accepts(NUMBERS, "numbers", "float", cast_args=True),
+        _type_rule(NUMBERS, "numbers", "float", cast_args=True),
     ),
-    **dict.fromkeys(("lower", "upper", "strip", "substring"), _accepts(("str",), "a str")),
-    **dict.fromkeys(("contains", "ends_with", "starts_with"), _accepts(("str",), "a str", "bool")),
+    **dict.fromkeys(("lower", "upper", "strip", "substring"), _type_rule(("str",), "a str")),
     **dict.fromkeys(
-        ("dot", "cosine"), _accepts(_LISTS, "two lists of numbers", "float", null_as="list<float>")
+        ("contains", "ends_with", "starts_with"), _type_rule(("str",), "a str", "bool")
     ),
-    **dict.fromkeys(TIME_PARTS, _accepts(("time",), "a time", "int")),
-    "cast": _cast,
-    "clip": _clip,
+    **dict.fromkeys(
+        ("dot", "cosine"),
+        _type_rule(_VECTOR_TYPES, "two lists of numbers", "float", null_as="list<float>"),
+    ),
+    **dict.fromkeys(TIME_PARTS, _type_rule(("time",), "a time", "int")),
+    "cast": _infer_cast,
+    "clip": _infer_clip,
     "fill_null": _common_type,
-    "hash_bucket": _accepts(("str", "int"), "a str or an int", "int"),
-    "if": _choice,
-    "in_zone": _in_zone,
+    "hash_bucket": _type_rule(("str", "int"), "a str or an int", "int"),
+    "if": _infer_conditional,
+    "in_zone": _infer_in_zone,
     "is_null": lambda expr, args: TypedExpr(expr, "bool", args),
-    "length": _length,
+    "length": _infer_length,
 }
 
-_NEVER_FAIL = frozenset(
+_INFALLIBLE_OPS = frozenset(
     {
         *("and", "or", "not", "is_null", "fill_null", "if", "is_in", "clip"),
         *("eq", "ne", "lt", "le", "gt", "ge"),
@@ -283,7 +286,7 @@ _NEVER_FAIL = frozenset(
         *("log", "sqrt", "floor", "ceil", "geo_distance", "div", "dot", "cosine"),
     }
 )
-_FAIL_FOR_INTEGERS = frozenset({"add", "sub", "mul", "floordiv", "mod", "neg", "abs"})
+_OVERFLOW_OPS = frozenset({"add", "sub", "mul", "floordiv", "mod", "neg", "abs"})
 _SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), ("time", "int")})
 
 
@@ -308,10 +311,10 @@ def failure_causes(value: TypedExpr) -> Iterator[str]:
 
 def _node_can_fail(value: TypedExpr) -> bool:
     node = value.node
-    if not isinstance(node, Call) or node.op in _NEVER_FAIL:
+    if not isinstance(node, Call) or node.op in _INFALLIBLE_OPS:
         return False
     if node.op == "in_zone":
         return not isinstance(node.args[1], Lit)
     if node.op == "cast":
         return (value.args[0].dtype, value.dtype) not in _SAFE_CASTS
-    return not (node.op in _FAIL_FOR_INTEGERS and value.args[0].dtype in ("float", "str"))
+    return not (node.op in _OVERFLOW_OPS and value.args[0].dtype in ("float", "str"))

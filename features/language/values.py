@@ -42,7 +42,7 @@ def _is_string(value: Any) -> bool:
     return isinstance(value, str) and (value.isascii() or is_unicode(value))
 
 
-def _micros(value: Any) -> int:
+def _to_micros(value: Any) -> int:
     return micros(value) if isinstance(value, datetime) else int(value)
 
 
@@ -51,5 +51,5 @@ _CONVERTERS: dict[DType, tuple[Callable[[Any], bool], Callable[[Any], Any]]] = {
     "float": (lambda value: isinstance(value, float) or _is_int(value), float),
     "int": (_is_int, int),
     "str": (_is_string, str),
-    "time": (lambda value: isinstance(value, datetime) or _is_int(value), _micros),
+    "time": (lambda value: isinstance(value, datetime) or _is_int(value), _to_micros),
 }

@@ -31,9 +31,9 @@ DATABASE_VERSION: str = tzdata.IANA_VERSION
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _ONE_SECOND = timedelta(seconds=1)
 _SECONDS_PER_DAY = DAY // SECOND
-_CYCLE = 146_097 * _SECONDS_PER_DAY
+_GREGORIAN_CYCLE_S = 146_097 * _SECONDS_PER_DAY
 """400 years in seconds, after which dates and weekdays repeat."""
-_EARLIEST, _LATEST = -4 * _CYCLE, 19 * _CYCLE
+_EARLIEST, _LATEST = -4 * _GREGORIAN_CYCLE_S, 19 * _GREGORIAN_CYCLE_S
 """The years 370 and 9570: well inside the range of ``datetime``, and outside any zone's history."""
 _INT64 = np.iinfo(np.int64)
 _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
@@ -70,11 +70,11 @@ def check_zone(name: str) -> None:
     if name not in zone_names():
         raise DefinitionError(
             f"in_zone({name!r}): unknown time zone",
-            f"Use an IANA name, such as 'Europe/Berlin'. {_suggestion(name)}".strip(),
+            f"Use an IANA name, such as 'Europe/Berlin'. {_suggest_zone(name)}".strip(),
         )
 
 
-def _suggestion(name: str) -> str:
+def _suggest_zone(name: str) -> str:
     if offset := re.fullmatch(r"(?i:utc|gmt)? ?([+-]\d\d?)(:?\d\d)?", name):
         fixed = f"Etc/GMT{-int(offset[1]):+}"
         is_known = fixed in zone_names() and (offset[2] or "00").endswith("00")
@@ -86,7 +86,7 @@ def _suggestion(name: str) -> str:
 
 
 @cache
-def _zone(name: str) -> ZoneInfo:
+def _load_zone(name: str) -> ZoneInfo:
     if name not in zone_names():
         raise ValueStateError(f"{name!r} is not a time zone")
     with resources.files(tzdata).joinpath(f"zoneinfo/{name}").open("rb") as file:
@@ -96,7 +96,7 @@ def _zone(name: str) -> ZoneInfo:
 def _offset(zone: ZoneInfo, second: int) -> int:
     """Returns a zone's UTC offset in µs at a Unix timestamp in seconds."""
     if second > _LATEST:
-        second = _LATEST - (_LATEST - second) % _CYCLE
+        second = _LATEST - (_LATEST - second) % _GREGORIAN_CYCLE_S
     offset = (_EPOCH + timedelta(0, max(second, _EARLIEST))).astimezone(zone).utcoffset()
     assert offset is not None
     return offset // _ONE_SECOND * SECOND
@@ -107,7 +107,7 @@ def local_time(time: int, zone: str) -> int:
 
     Raises ValueStateError for an unknown zone, and for a result beyond 64 bits.
     """
-    local = time + _offset(_zone(zone), time // SECOND)
+    local = time + _offset(_load_zone(zone), time // SECOND)
     if not _INT_MIN <= local <= _INT_MAX:
         raise ValueStateError("integer overflow")
     return local
@@ -122,7 +122,7 @@ def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, No
     for name, code in codes.items():
         rows = np.flatnonzero(zone_codes == code)
         if name in zone_names():
-            offsets[rows] = _offsets(_zone(name), times[rows] // SECOND)
+            offsets[rows] = _offsets(_load_zone(name), times[rows] // SECOND)
         else:
             errors[rows] = True
     local = times + offsets

@@ -54,8 +54,8 @@ def compare(
     is_repeated = np.isin(fresh.contents, stored.contents)
     is_known_id = np.isin(fresh.ids, stored.ids) & (fresh.ids != 0)
     return Comparison(
-        added=_surplus(both, stored.contents),
-        missing=_surplus(stored.contents, both),
+        added=_count_unmatched(both, stored.contents),
+        missing=_count_unmatched(stored.contents, both),
         repeated=int(is_repeated.sum()),
         changed=int((is_known_id & ~is_repeated).sum()),
         streamed=streamed,
@@ -164,7 +164,7 @@ def _concat(parts: Sequence[Numbers]) -> Numbers:
     return np.concatenate([np.zeros(0, np.uint64), *parts])
 
 
-def _surplus(numbers: Numbers, others: Numbers) -> int:
+def _count_unmatched(numbers: Numbers, others: Numbers) -> int:
     """Returns the size of the multiset difference ``numbers - others``."""
     values, counts = np.unique(numbers, return_counts=True)
     ordered = np.sort(others)

@@ -84,7 +84,7 @@ def write_dated_spine(
             buckets = bucket_of(entities.select(keys), _BUCKETS)
             write_split(chunks[-1], entities, buckets, _BUCKETS)
         header = pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
-        rows = _rows(chunks, keys, times, time_column, plan.lag + (0 if inclusive else 1))
+        rows = _generate_rows(chunks, keys, times, time_column, plan.lag + (0 if inclusive else 1))
         write_tables(out, itertools.chain([header], rows))
     return out
 
@@ -123,7 +123,7 @@ def _first_events(
             elif source.has_facts and has_events:
                 # A first load lists the entities that existed at export time, not earlier.
                 table = table.filter(pa.array(event_times > ALWAYS))
-            yield _earliest(table, keys)
+            yield _earliest_per_entity(table, keys)
 
 
 def _valid_events(
@@ -144,7 +144,7 @@ def _valid_events(
     return (valid_events(piece, source) for piece in pieces if piece.num_rows)
 
 
-def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
+def _earliest_per_entity(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
     """Returns the earliest timestamp for each entity."""
     groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN_AT, "min")])
     return (
@@ -154,14 +154,14 @@ def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
     )
 
 
-def _rows(
+def _generate_rows(
     chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, lag: int
 ) -> Iterator[pa.Table]:
     """Yields spine rows for each entity, starting ``lag`` µs after its first event."""
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
     for bucket in range(_BUCKETS if chunks else 0):
-        entities = _earliest(read_partition(chunks, bucket), keys)
+        entities = _earliest_per_entity(read_partition(chunks, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
         for start in range(0, entities.num_rows, size):
             batch = entities.slice(start, size)

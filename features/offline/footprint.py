@@ -10,7 +10,7 @@ from itertools import accumulate, pairwise
 
 from tondo.features.offline.lake import MARK_PREFIX, History, Snapshot
 
-_LANDING = re.compile(r".+/\d+/\d+")
+_STREAM_DIGEST = re.compile(r".+/\d+/\d+")
 """Matches the digest of a batch copied from a stream: stream/partition/first offset."""
 
 
@@ -78,7 +78,7 @@ def loads(history: History, is_whole: bool = True) -> Iterator[tuple[int | None,
     for before, after in steps:
         rows = after.rows + after.removed_rows - after.repeated_rows
         rows -= 0 if before is None else before.rows
-        if rows > 0 and not _LANDING.fullmatch(after.digest):
+        if rows > 0 and not _STREAM_DIGEST.fullmatch(after.digest):
             yield None if before is None else before.id, after, rows
 
 

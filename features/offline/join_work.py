@@ -11,7 +11,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import event_ids, late, micros, repeated_ids, well_formed
+from tondo.features.algebra.view import duplicate_mask, event_ids, late, micros, well_formed
 from tondo.features.batch.queries import numbers_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -132,7 +132,7 @@ def event_side(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
 def cut_times(work: BucketRange, max_rows: int) -> list[int]:
     """Returns sorted, distinct times (UTC µs) that split a bucket every ``max_rows`` events."""
     column = work.view.view.source.event_time
-    pieces = _pieces(work, [column])
+    pieces = _read_batches(work, [column])
     times = np.concatenate([micros(piece.column(column).drop_null()) for piece in pieces])
     indices = np.arange(max_rows, len(times), max_rows)
     return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
@@ -167,7 +167,7 @@ def read_task_events(work: BucketRange) -> pa.Table:
     if not (work.files or work.exchanged):
         types = source.columns
         return pa.schema([(n, to_arrow(types[n])) for n in view.source_columns]).empty_table()
-    pieces = _pieces(work, view.source_columns)
+    pieces = _read_batches(work, view.source_columns)
     if share is None:
         return pa.concat_tables(pieces)
     start = None if share.start is None else _window_start(view, share.start)
@@ -196,7 +196,7 @@ def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int |
     return rows.filter(pa.array(mask))
 
 
-def _pieces(work: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
+def _read_batches(work: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
     """Reads the given columns of a bucket's events, one file at a time."""
     yield from iter_file_tables(work.files, work.view.view.source, columns, work.repeated)
     for path in work.exchanged:
@@ -258,7 +258,7 @@ def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArra
 def find_repeated(work: IdBucket) -> int:
     """Writes the row numbers of a bucket's duplicate events and returns their count."""
     events = read_partition(work.chunks, work.bucket)
-    repeated = repeated_ids(events, work.source)
+    repeated = duplicate_mask(events, work.source)
     if repeated is None:
         return 0
     numbers = np.sort(events.column(_ROW).to_numpy()[repeated])

@@ -8,12 +8,12 @@ from collections.abc import Iterable, Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_SPELLINGS = {
+_SUSPICIOUS_FORMATS = {
     r"^\d+\.0$": "is written like 7.0, which does not match 7",
     r"^\d\.\d+E\+\d+$": "is written like 1.2E+11, which has lost digits",
     r"^[\s\x{A0}]|[\s\x{A0}]$": "begins or ends with a space, which counts as part of it",
 }
-_ANY_SPELLING = "|".join(_SPELLINGS)
+_SUSPICIOUS_PATTERN = "|".join(_SUSPICIOUS_FORMATS)
 
 
 def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str) -> Iterator[str]:
@@ -22,8 +22,8 @@ def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str
     for piece in pieces:
         for name, column in zip(piece.schema.names, piece.columns, strict=True):
             texts = column.cast(pa.string())
-            suspects = texts.filter(pc.match_substring_regex(texts, _ANY_SPELLING))
-            for pattern, problem in _SPELLINGS.items() if len(suspects) else ():
+            suspects = texts.filter(pc.match_substring_regex(texts, _SUSPICIOUS_PATTERN))
+            for pattern, problem in _SUSPICIOUS_FORMATS.items() if len(suspects) else ():
                 counts[name, problem] += pc.sum(pc.match_substring_regex(suspects, pattern)).as_py()
     for (name, problem), count in (+counts).items():
         yield (

@@ -29,7 +29,7 @@ from tondo.features.offline.lake import OFFSET, Lake
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 Filter = Callable[[pa.Table], pa.Table]
-_READ_ROWS = 500_000
+_BATCH_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
 _MAX_SEARCH_ROWS = 50_000
 """Up to this many ids are looked up directly, instead of hashing all stored ids."""
@@ -74,15 +74,15 @@ class KnownRows:
         are treated as separate events, so they are counted but still added.
         """
         if self._source.event_id is None:
-            self.count += 0 if self._again else int(self._equal(self._rows, rows).sum())
+            self.count += 0 if self._again else int(self._match_rows(self._rows, rows).sum())
             return rows, rows.slice(0, 0)
-        is_equal, is_loaded = self._equal(self._rows, rows), self._loaded_ids.has(rows)
+        is_equal, is_loaded = self._match_rows(self._rows, rows), self._loaded_ids.has(rows)
         is_taken = (
             is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
         )
         candidates = np.flatnonzero(is_taken & ~is_equal)
         differs = np.zeros(rows.num_rows, dtype=bool)
-        differs[candidates] = ~self._equal(self._contents, rows.take(pa.array(candidates)))
+        differs[candidates] = ~self._match_rows(self._contents, rows.take(pa.array(candidates)))
         # A file may show that a streamed event was known earlier, so that copy is added.
         is_redelivered = is_loaded & ~is_equal & ~differs
         is_known = is_redelivered | (is_equal & (not self._again))
@@ -108,7 +108,7 @@ class KnownRows:
 
         return _SeenIds(replace(self._table, id_columns=columns), outside).has
 
-    def _equal(self, seen: _SeenRows, rows: pa.Table) -> Mask:
+    def _match_rows(self, seen: _SeenRows, rows: pa.Table) -> Mask:
         positions = self._times.positions(rows)
         is_equal = np.zeros(rows.num_rows, dtype=bool)
         is_equal[positions[seen.positions(rows.take(pa.array(positions)))]] = True
@@ -198,7 +198,7 @@ class _TableSnapshot:
         if not self.files:
             yield self.lake.scan(self.source.table, columns=columns, snapshot=self.snapshot)
             return
-        for group in group_files([self.files[number] for number in files], _READ_ROWS):
+        for group in group_files([self.files[number] for number in files], _BATCH_ROWS):
             yield read_files(group, self.source, columns)
 
 
@@ -369,7 +369,7 @@ def _split(run: Numbers, edges: Numbers) -> list[Numbers]:
 Words = npt.NDArray[np.uint64]
 _SEEDS, _NULL = np.frombuffer(secrets.token_bytes(32), dtype=np.uint64).reshape(2, 2, 1)
 _WORD = 8
-_FIRST_BYTES = np.array([(1 << 8 * count) - 1 for count in range(_WORD + 1)], dtype=np.uint64)
+_PREFIX_MASKS = np.array([(1 << 8 * count) - 1 for count in range(_WORD + 1)], dtype=np.uint64)
 """Masks for the first 0 to 8 bytes of a little-endian word."""
 
 
@@ -420,7 +420,7 @@ def _hash_strings(strings: pa.Array) -> Words:
 
     def word(rows: Ints, index: int) -> Words:
         left = np.minimum(lengths[rows] - _WORD * index, _WORD)
-        return np.asarray(words[starts[rows] + _WORD * index] & _FIRST_BYTES[left])
+        return np.asarray(words[starts[rows] + _WORD * index] & _PREFIX_MASKS[left])
 
     return _hash_sequences(lengths, -(-lengths // _WORD), word)
 

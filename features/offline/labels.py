@@ -83,7 +83,11 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
     types = tuple(source.columns[name] for name in label.on)
     entity = Entity("labelled", key=label.on, type=types)
     view = FeatureView(
-        "labels", entity=entity, source=source, hop=1, features={"label": _value(label, inclusive)}
+        "labels",
+        entity=entity,
+        source=source,
+        hop=1,
+        features={"label": _label_aggregation(label, inclusive)},
     )
     plan = resolve(Library.from_definitions([view]), "labels:label")
     outputs = tuple(replace(output, column=label.name) for output in plan.outputs)
@@ -98,7 +102,7 @@ def with_label(plan: ServicePlan, label: Label) -> ServicePlan:
     return replace(plan, views=(*plan.views, *label_plan(label).views))
 
 
-def _value(label: Label, inclusive: bool) -> Aggregation:
+def _label_aggregation(label: Label, inclusive: bool) -> Aggregation:
     if label.horizon <= MILLISECOND:
         raise BadInput(f"a label horizon of {label.horizon} µs is too short", "Use hours or days.")
     value = last(label.value)

@@ -73,10 +73,14 @@ def files_to_skip(
     if source.has_facts:  # a new file may repeat an old one, because its values have returned
         intact -= {digest for digest in loaded - latest if copies[digest] > 1}
     is_intact = loaded <= intact & current_digests(table)
-    return SkippedFiles(loaded, tuple(_remarks(table, source, format, is_intact=is_intact)))
+    return SkippedFiles(
+        loaded, tuple(_skipped_file_remarks(table, source, format, is_intact=is_intact))
+    )
 
 
-def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: bool) -> Iterator[str]:
+def _skipped_file_remarks(
+    table: TableInfo, source: Source, format: Format, *, is_intact: bool
+) -> Iterator[str]:
     if not is_intact and source.has_facts:
         yield (
             "skipped files whose content was loaded before, but later loads may have changed their "

@@ -45,7 +45,7 @@ class _InferredColumns:
     def add(self, column: pa.Field, *, is_new: bool) -> None:
         """Adds a column of a file, under the name that the definitions or the table use."""
         name = self.names.get(normalize_name(column.name), column.name)
-        dtype, reason = self._type_of(name, column.type)
+        dtype, reason = self._infer_type(name, column.type)
         if name in self.types:
             if is_new and (self.types[name], dtype) == ("int", "float"):
                 self.widening.add(name)
@@ -56,7 +56,7 @@ class _InferredColumns:
         elif not is_index(name):
             self.left_out[name] = reason
 
-    def _type_of(self, name: str, arrow: pa.DataType) -> tuple[DType | None, str]:
+    def _infer_type(self, name: str, arrow: pa.DataType) -> tuple[DType | None, str]:
         """Infers a column's type. Returns (type, "") or, on failure, (None, reason)."""
         if (declared := self.needed.get(name)) is not None:
             return declared, ""

@@ -64,7 +64,7 @@ def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
     unsupported schema, or Unavailable on an I/O error.
     """
     check_output(path)
-    rest = map(_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
+    rest = map(_prepare_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
     first = next(rest, None)
     if first is None or not first.num_columns:
         raise BadInput(
@@ -93,7 +93,7 @@ def _check_parquet(schema: pa.Schema) -> None:
                 raise BadInput(what, "Remove that column from the rows.") from None
 
 
-def _for_csv(table: pa.Table) -> pa.Table:
+def _prepare_for_csv(table: pa.Table) -> pa.Table:
     """Converts UUIDs and durations to strings. Raises BadInput for unsupported types."""
     for index, field in enumerate(table.schema):
         is_duration = pa.types.is_interval(field.type) or pa.types.is_duration(field.type)

@@ -71,14 +71,14 @@ def spine_parts(
             check_readable(reader.file.name, reader.schema, types)
     _check_columns(rows.schema.names, types, time_column)
     tables = itertools.chain(rows.tables(), [rows.schema.empty_table()])
-    yield from _repartition(_with_types(tables, types, Path(spine).name))
+    yield from _repartition(_cast_columns(tables, types, Path(spine).name))
 
 
 def _has_rows(rows: WholeFiles) -> bool:
     return any(piece.rows for reader in rows.files for piece in read_pieces(reader, []))
 
 
-def _with_types(
+def _cast_columns(
     tables: Iterable[pa.Table], types: Mapping[str, DType], file: str
 ) -> Iterator[pa.Table]:
     """Casts numeric columns to their declared types."""

@@ -68,7 +68,7 @@ def select_split(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
 def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[np.bool_]:
     """Returns a boolean mask of the rows in a split."""
     if isinstance(split, EntitySplit):
-        keys = _hashable(rows.select(split.columns))
+        keys = _convert_legacy_keys(rows.select(split.columns))
         has_key = np.ones(rows.num_rows, dtype=bool)
         for column in keys.columns:
             has_key &= column.is_valid().to_numpy()
@@ -101,7 +101,7 @@ def _is_string_variant(kind: pa.DataType) -> bool:
     return kind != pa.string() and text in (pa.string(), pa.large_string(), pa.string_view())
 
 
-def _hashable(keys: pa.Table) -> pa.Table:
+def _convert_legacy_keys(keys: pa.Table) -> pa.Table:
     """Converts the keys of a training set from a release before ``with_plain_keys``.
 
     Those releases hashed digit strings as numbers. This is preserved so that no entity changes

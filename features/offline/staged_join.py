@@ -101,7 +101,10 @@ def staged_join(
     exchanged = list(zip(chunks, chunk_rows, strict=True))
     ranges = [
         _split_hot_buckets(
-            _ranges(job, index, counts, sources[view.view.source.name], repeated, exchanged), run
+            _plan_bucket_tasks(
+                job, index, counts, sources[view.view.source.name], repeated, exchanged
+            ),
+            run,
         )
         for index, view in enumerate(job.plan.views)
     ]
@@ -266,7 +269,7 @@ def _event_chunks(
             yield EventChunk(views[0], columns, chunk, files, repeated.get(source, ()))
 
 
-def _ranges(
+def _plan_bucket_tasks(
     job: JoinJob,
     index: int,
     counts: Sequence[list[list[int]]],

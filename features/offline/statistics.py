@@ -34,7 +34,7 @@ BINS = 20
 QUANTILES = (0.01, 0.25, 0.5, 0.75, 0.99)
 MAX_FREQUENT_VALUES = 10
 _AT, _KNOWN_AT, _DRAW = "__at", "__known", "__draw"
-_NUMBERS = ("float", "int", "time")
+_NUMERIC_TYPES = ("float", "int", "time")
 
 TimeBounds = tuple[int | None, int | None]
 """An event time range [start, end) in UTC µs, where None is unbounded."""
@@ -108,7 +108,7 @@ def view_statistics(
     ):
         sample = sample_events(view, lake, snapshot, now, between, rows, seed)
         times = pc.min_max(sample.column(_AT).cast(pa.int64())).as_py()
-        columns = _values(plan, lake, sample, snapshots, Path(folder))
+        columns = _compute_features(plan, lake, sample, snapshots, Path(folder))
         features = tuple(statistics_of(output.feature, column) for output, column in columns)
     return ViewStatistics(
         view.name,
@@ -123,7 +123,7 @@ def view_statistics(
     )
 
 
-def _values(
+def _compute_features(
     plan: ServicePlan, lake: Lake, sample: pa.Table, snapshots: Mapping[str, int], folder: Path
 ) -> Iterator[tuple[OutputFeature, pa.ChunkedArray]]:
     """Yields each output feature with its values for the sampled events."""
@@ -163,7 +163,7 @@ def sample_events(
     """
     keys, source = view.entity.keys, view.source
     random, sample = np.random.default_rng(seed), None
-    for piece in _pieces(view, lake, snapshot, between):
+    for piece in _read_batches(view, lake, snapshot, between):
         if image := source.before_image:
             piece = piece.filter(pc.invert(pc.fill_null(piece.column(image), False)))
         at, available = piece.column(source.event_time), piece.column(source.available_at)
@@ -180,7 +180,7 @@ def sample_events(
     return sample.drop_columns([_DRAW])
 
 
-def _pieces(
+def _read_batches(
     view: FeatureView, lake: Lake, snapshot: int, between: TimeBounds
 ) -> Iterator[pa.Table]:
     """Reads event keys and timestamps for a time range in batches."""
@@ -196,7 +196,7 @@ def _pieces(
 def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     """Computes summary statistics for a feature's values."""
     dtype, non_null = from_arrow(values.type), values.drop_null()
-    if dtype in _NUMBERS:
+    if dtype in _NUMERIC_TYPES:
         details = _numeric_statistics(non_null)
     elif dtype in ("str", "bool"):
         value_counts = pc.value_counts(non_null.combine_chunks())

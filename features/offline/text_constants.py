@@ -102,7 +102,9 @@ class ConstantCheck:
         for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
             for op, subject, constants in _comparisons(expr):
                 origins = scope.origins(subject)
-                if not origins or not (isinstance(constants[0], str) or _are_codes(origins)):
+                if not origins or not (
+                    isinstance(constants[0], str) or _are_integer_columns(origins)
+                ):
                     continue
                 key = (op, constants, *((structure(each.expr), each.table) for each in origins))
                 search = ConstantSearch(op, origins, dict.fromkeys(constants))
@@ -164,7 +166,7 @@ def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
                 yield op, subjects[0], tuple(constants)
 
 
-def _are_codes(origins: Iterable[ValueOrigin]) -> bool:
+def _are_integer_columns(origins: Iterable[ValueOrigin]) -> bool:
     """Whether the values are stored integers, and not results of arithmetic."""
     return all(
         origin.table

@@ -287,7 +287,7 @@ def erase_from_parquet(path: Path, subject: Subject) -> EraseResult:
         _open_parquet(path) as file,
         pq.ParquetWriter(temporary, file.schema_arrow, compression=_codec(file)) as writer,
     ):
-        for table in _groups(file, file.schema_arrow.names):
+        for table in _read_row_groups(file, file.schema_arrow.names):
             remaining = table.filter(pc.invert(subject.rows_of(table)))
             rows += table.num_rows - remaining.num_rows
             writer.write_table(remaining)
@@ -300,7 +300,7 @@ def has_rows_of(path: Path, subject: Subject) -> bool:
     with _open_parquet(path) as file:
         names = subject.columns_in(file.schema_arrow)
         return bool(names) and any(
-            pc.any(subject.rows_of(table)).as_py() for table in _groups(file, names)
+            pc.any(subject.rows_of(table)).as_py() for table in _read_row_groups(file, names)
         )
 
 
@@ -323,7 +323,7 @@ def _open_parquet(path: Path) -> Iterator[pq.ParquetFile]:
         raise DamagedData(f"{path} is damaged: {error}", hint) from error
 
 
-def _groups(file: pq.ParquetFile, names: list[str]) -> Iterator[pa.Table]:
+def _read_row_groups(file: pq.ParquetFile, names: list[str]) -> Iterator[pa.Table]:
     return (file.read_row_group(group, columns=names) for group in range(file.num_row_groups))
 
 

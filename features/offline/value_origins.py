@@ -13,7 +13,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.values.dtypes import DType
 
-_PICKS = ("first", "last", "min", "max")
+_SELECTOR_AGGREGATIONS = ("first", "last", "min", "max")
 """The aggregations whose result is the value of one event."""
 _MAX_ORIGINS = 100
 
@@ -45,7 +45,9 @@ class NameScope:
     def origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
         """Returns a value's possible origins, or an empty list if any is unknown."""
         if isinstance(value, Aggregation):
-            is_pick = value.kind in _PICKS and value.k is None and value.group is None
+            is_pick = (
+                value.kind in _SELECTOR_AGGREGATIONS and value.k is None and value.group is None
+            )
             return self.origins(value.of) if is_pick and value.of is not None else []
         if isinstance(value, Lit):
             return [ValueOrigin(value)]

@@ -57,14 +57,14 @@ def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
         for e in entries
         if e.published or e.version == version or e.version.number != version.number
     )
-    return _put(tuple(remaining), entry)
+    return _upsert_entry(tuple(remaining), entry)
 
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
     """Returns the entries with ``name`` as a partition's head."""
     entry = entry_of(entries, version)
     heads = (*entry.heads[:partition], name, *entry.heads[partition + 1 :])
-    return _put(entries, dataclasses.replace(entry, heads=heads))
+    return _upsert_entry(entries, dataclasses.replace(entry, heads=heads))
 
 
 def with_current_version(entries: Entries, version: Version) -> Entries:
@@ -132,7 +132,7 @@ def piece_names(entry: VersionEntry) -> list[str]:
     return tail + [name for name in entry.heads if name]
 
 
-def _put(entries: Entries, entry: VersionEntry) -> Entries:
+def _upsert_entry(entries: Entries, entry: VersionEntry) -> Entries:
     if all(other.version != entry.version for other in entries):
         return (*entries, entry)
     return tuple(entry if other.version == entry.version else other for other in entries)

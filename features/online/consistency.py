@@ -156,7 +156,7 @@ def check_in_chunks(
         views = [view for view in plan.views if view.view.source.name == name]
         keys = [key_table(view, logged.spine, AT, 0) for view in views]
         events[name] = load_entity_events(views, keys, read_chunks)
-        gaps += _gaps(views, read_chunks, logged)
+        gaps += _freshness_gaps(views, read_chunks, logged)
     events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
     at_position = recompute_outputs(plan, events_by_role, logged, rejoin)
     visible = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
@@ -171,7 +171,9 @@ def check_in_chunks(
     )
 
 
-def _gaps(views: Sequence[ViewPlan], read_chunks: ChunkReader, logged: LoggedRows) -> list[Ints]:
+def _freshness_gaps(
+    views: Sequence[ViewPlan], read_chunks: ChunkReader, logged: LoggedRows
+) -> list[Ints]:
     """Returns each view's freshness gap (µs) per request."""
     gaps, source = (
         [FreshnessGap(logged.positions[view.role]) for view in views],
@@ -261,7 +263,7 @@ def compare(column: str, logged: LoggedRows, recomputed: pa.ChunkedArray) -> Com
     mask = pa.array(logged.checked[column])
     served = logged.values[column].filter(mask)
     expected = recomputed.combine_chunks().cast(served.type).filter(mask)
-    served_null, recomputed_null = _null(served), _null(expected)
+    served_null, recomputed_null = _null_mask(served), _null_mask(expected)
     both_valid = ~served_null & ~recomputed_null
     different = both_valid & ~_equal(served, expected)
     return Comparison(
@@ -293,11 +295,15 @@ def _monotonic_groups(
     groups: dict[int, list[int]] = {}
     for row in sorted(rows.tolist(), key=lambda r: (at[r], positions[r].offsets)):
         ends = chains.setdefault(entities[row], [])
-        groups.setdefault(_chain(ends, int(at[row]), positions[row].offsets), []).append(row)
+        groups.setdefault(_append_to_chain(ends, int(at[row]), positions[row].offsets), []).append(
+            row
+        )
     return [np.array(part, dtype=np.int64) for _, part in sorted(groups.items())]
 
 
-def _chain(chain_ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]) -> int:
+def _append_to_chain(
+    chain_ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]
+) -> int:
     """Appends a row to the first chain it can extend, or to a new chain; returns the index."""
     for index, (last_time, last_offsets) in enumerate(chain_ends):
         is_later = at > last_time and all(
@@ -333,13 +339,15 @@ def _visible_from(
     for number in np.unique(partition[is_head]):
         part = is_head & (partition == number)
         ends = np.array([offset_of(positions[r], int(number)) for r in rows[order]], dtype=np.int64)
-        visible_from[part] = _first_seen(
+        visible_from[part] = _first_visible_times(
             row_codes[order], ends, at[order], event_codes[part], offset[part]
         )
     return visible_from
 
 
-def _first_seen(codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: Ints) -> Ints:
+def _first_visible_times(
+    codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: Ints
+) -> Ints:
     """Returns, per event, the timestamp just before the first request that could see it."""
     stride = int(max(ends.max(initial=0), offset.max(initial=0))) + 2
     indexes = np.searchsorted(codes * stride + ends, event_codes * stride + offset, "right")
@@ -348,7 +356,7 @@ def _first_seen(codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: In
     return np.where(is_visible, at[safe] - 1, NEVER)
 
 
-def _null(column: pa.Array) -> Mask:
+def _null_mask(column: pa.Array) -> Mask:
     return np.asarray(column.is_null().to_numpy(zero_copy_only=False))
 
 

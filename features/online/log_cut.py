@@ -21,11 +21,11 @@ def events_for_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
     if source.event_id is not None:
         ids = event_ids(tail, source).drop_null()
         head = head.filter(pc.invert(pc.is_in(event_ids(head, source), value_set=ids)))
-        head = _first_of_each_id(head, source)
+        head = _deduplicate_head(head, source)
     return pa.concat_tables([tail, head])
 
 
-def _first_of_each_id(head: pa.Table, source: Source) -> pa.Table:
+def _deduplicate_head(head: pa.Table, source: Source) -> pa.Table:
     """Deduplicates head events like the stream does: the first in log order wins."""
     codes = id_codes(event_ids(head, source))
     log_positions = [numbers_of(head.column(name).combine_chunks()) for name in (OFFSET, PARTITION)]

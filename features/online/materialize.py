@@ -20,7 +20,7 @@ from tondo.features.offline.lake import OFFSET, Condition, Lake, filter_rows
 from tondo.features.offline.outputs import scratch_in
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell, OnlineStore, Version
-from tondo.features.online.tail_cells import in_blocks, staged_cells, tail_cells
+from tondo.features.online.tail_cells import rechunk_tables, staged_cells, tail_cells
 from tondo.features.system.progress import ProgressCallback
 
 StartHead = Callable[[Version], None]
@@ -120,7 +120,7 @@ def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: i
     return int(file_events.num_rows)
 
 
-def pieces_before(
+def chunks_before(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, where: Sequence[Condition] = ()
 ) -> Iterator[pa.Table]:
     """Yields chunks of a snapshot's events that were available before a cut (UTC µs).
@@ -143,7 +143,7 @@ def cells_before(
     progress: ProgressCallback | None = None,
 ) -> Iterator[Cell]:
     """Yields a cell for each entity with events before the cut (UTC µs), sorted by key."""
-    blocks = in_blocks(pieces_before(view, lake, snapshot, cut))
+    blocks = rechunk_tables(chunks_before(view, lake, snapshot, cut))
     first, second = next(blocks), next(blocks, None)
     if second is None:
         return tail_cells(view, valid_events(first, view.source), cut, progress)
@@ -156,9 +156,9 @@ def entity_events(
     """Returns an entity's valid events available before a cut (UTC µs); none for a null key."""
     source = view.source
     if None in key:
-        return pa.concat_tables(pieces_before(view, lake, 0, cut))
+        return pa.concat_tables(chunks_before(view, lake, 0, cut))
     where = [Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)]
-    events = pa.concat_tables(pieces_before(view, lake, snapshot, cut, where))
+    events = pa.concat_tables(chunks_before(view, lake, snapshot, cut, where))
     if not source.id_columns:
         return valid_events(events, source)
     ids = event_ids(events, source)
@@ -168,7 +168,7 @@ def entity_events(
     # Only one event per id counts, and it may belong to another entity.
     duplicates = (
         piece.filter(pc.is_in(event_ids(piece, source), value_set=unique_ids))
-        for piece in pieces_before(view, lake, snapshot, cut)
+        for piece in chunks_before(view, lake, snapshot, cut)
     )
     candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
     return filter_rows(valid_events(candidates, source), where)

@@ -17,7 +17,13 @@ from tondo.features.online.cache import CachedEntity, CellCache
 from tondo.features.online.outage import Substitution
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
 from tondo.features.online.store import EntityCells, OnlineReads
-from tondo.features.online.views import Row, ViewReader, add_derived, request_features, splitter
+from tondo.features.online.views import (
+    Row,
+    ViewReader,
+    add_derived,
+    build_splitter,
+    request_features,
+)
 from tondo.features.system.clock import Clock
 
 MIN_SILENCE_US = 30 * SECOND
@@ -30,7 +36,7 @@ CACHED, FETCHED, OVERDUE, SNAPSHOT = "L1", "store", "L1, past its life", "snapsh
 UNKNOWN = "none"
 ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
 """An entity's result for one view: (values, position, (cache tier, age))."""
-LookUp = Callable[[int, Row], ViewResult | None]
+ViewLookup = Callable[[int, Row], ViewResult | None]
 """Returns a row's result for the view with this index, or None on a cache miss."""
 
 
@@ -67,7 +73,7 @@ class FeatureReader:
             for name in view.names:
                 indexes[f"{view.role}:{name}"] = len(indexes)
         self._derived = request_features(plan.requests, indexes)
-        self._split = splitter([indexes[output.ref] for output in plan.outputs])
+        self._split = build_splitter([indexes[output.ref] for output in plan.outputs])
         spans = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._spans = [max(span, MIN_SILENCE_US) for span in spans]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
@@ -99,7 +105,7 @@ class FeatureReader:
         if misses:
             times = [clock_times[i] for i in misses], [q[i] for i in misses]
             for i, entries in zip(
-                misses, self._entries([rows[i] for i in misses], *times), strict=True
+                misses, self._load_entries([rows[i] for i in misses], *times), strict=True
             ):
                 results[i] = self._build_result(rows[i], q[i], clock_times[i], entries)
         return results  # type: ignore[return-value]
@@ -151,7 +157,7 @@ class FeatureReader:
             return None
         return self._view_values(view, entry, at), entry.position, ("L1", _age(entry, now))
 
-    def _entries(
+    def _load_entries(
         self, rows: Sequence[Row], clock_times: Sequence[int], q: Sequence[int]
     ) -> list[Entries]:
         """Loads the entries for each row and view. Null keys and unavailable data yield None."""
@@ -343,7 +349,7 @@ class BatchFeatureReader:
             for view in views
         ]
 
-    def read(self, rows: Sequence[Row], at: int, look_up: LookUp) -> ServedBatch | None:
+    def read(self, rows: Sequence[Row], at: int, look_up: ViewLookup) -> ServedBatch | None:
         """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
         groups = []
         for view_index in range(len(self._views)):
@@ -361,7 +367,7 @@ class BatchFeatureReader:
         return ServedBatch(groups, at, len(rows))
 
     def _read_view(
-        self, view_index: int, rows: Sequence[Row], look_up: LookUp
+        self, view_index: int, rows: Sequence[Row], look_up: ViewLookup
     ) -> OutputGroup | None:
         view, selector = self._views[view_index]
         entities = [*map(view.entity, rows)]
@@ -391,7 +397,7 @@ class _OutputSelector:
             n: indexes[out.ref] for n, out in enumerate(plan.outputs) if out.ref in indexes
         }
         self.outputs = tuple(by_output)
-        self._split = splitter([*by_output.values()])
+        self._split = build_splitter([*by_output.values()])
 
     def of(
         self,

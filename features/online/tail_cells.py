@@ -56,18 +56,20 @@ def tail_cells(
     size = min(_MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS // (len(algebra.slots) + 1) + 1)
     for start in range(0, events.num_rows, size):
         block = tile_updates(algebra, events.slice(start, size), settled=cut)
-        cells += [_cell(key, states.pop(key), cut) for key in states.keys() - block.touched]
+        cells += [
+            _finalize_cell(key, states.pop(key), cut) for key in states.keys() - block.touched
+        ]
         for key in block.touched - states.keys():
             states[key] = EntityState(algebra.slots)
         block.add_to(states)
         processed_rows = min(start + size, events.num_rows)
         if progress is not None:
             progress(f"materialize {view.name}", processed_rows, events.num_rows)
-    cells += [_cell(key, state, cut) for key, state in states.items()]
+    cells += [_finalize_cell(key, state, cut) for key, state in states.items()]
     yield from sorted(cells)
 
 
-def _cell(key: bytes, state: EntityState, cut: int) -> Cell:
+def _finalize_cell(key: bytes, state: EntityState, cut: int) -> Cell:
     state.settle(cut)
     return key, state.pack()
 
@@ -90,7 +92,7 @@ class TailPart:
     result: str
 
 
-def in_blocks(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+def rechunk_tables(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
     """Regroups tables into blocks of at least ``IN_MEMORY_ROWS`` rows; the last may be smaller."""
     buffer: list[pa.Table] = []
     for table in tables:
@@ -113,10 +115,12 @@ def staged_cells(
     """
     source, keys = view.source, view.entity.keys
     if source.id_columns:  # deduplication needs all events with the same id together
-        by_id = _split(blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS))
-        blocks = in_blocks(read_partition(by_id.files, bucket) for bucket in range(_BUCKETS))
+        by_id = _spill_to_buckets(
+            blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS)
+        )
+        blocks = rechunk_tables(read_partition(by_id.files, bucket) for bucket in range(_BUCKETS))
     valid_blocks = (_drop_null_keys(valid_events(rows, source), keys) for rows in blocks)
-    events = _split(
+    events = _spill_to_buckets(
         valid_blocks, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS)
     )
     parts = [
@@ -131,7 +135,7 @@ def write_cells(work: TailPart) -> None:
     """Computes a task's cells and writes them to its result file."""
     events = pa.concat_tables([read_partition(work.events, bucket) for bucket in work.buckets])
     cells = tail_cells(work.view, events, work.cut)
-    write_parts(work.result, _tables(cells))
+    write_parts(work.result, _cells_to_tables(cells))
 
 
 def _drop_null_keys(events: pa.Table, keys: Sequence[str]) -> pa.Table:
@@ -141,7 +145,7 @@ def _drop_null_keys(events: pa.Table, keys: Sequence[str]) -> pa.Table:
     return events
 
 
-def _split(
+def _spill_to_buckets(
     blocks: Iterable[pa.Table],
     folder: ExchangePath,
     name: str,
@@ -164,14 +168,14 @@ def _task_ranges(rows: Sequence[int]) -> Iterator[range]:
             start, total = end, 0
 
 
-def _tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
+def _cells_to_tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
     """Yields cells in tables, ending with an empty table so that there is always at least one."""
     while batch := [*itertools.islice(cells, _MERGE_BATCH_SIZE)]:
-        yield _table(batch)
-    yield _table([])
+        yield _cells_to_table(batch)
+    yield _cells_to_table([])
 
 
-def _table(cells: Sequence[Cell]) -> pa.Table:
+def _cells_to_table(cells: Sequence[Cell]) -> pa.Table:
     columns = {"key": [key for key, _ in cells], "cell": [cell for _, cell in cells]}
     return pa.table({name: pa.array(column, pa.binary()) for name, column in columns.items()})
 

@@ -58,7 +58,7 @@ class ViewReader:
         self._slots = algebra.slots
         self._ttl = plan.view.ttl
         indexes = [i for i, slot in enumerate(self._slots) if slot.name in plan.aggregations]
-        groups = _groups(self._slots, indexes)
+        groups = _group_readers(self._slots, indexes)
         windowed = [group for group in groups if group.window]
         self._windows = [(group.window, group.hop, group) for group in windowed]
         self._unwindowed = [group for group in groups if not group.window]
@@ -70,14 +70,17 @@ class ViewReader:
         self.null: list[ValueAndState] = [NULL] * len(self.names)
         self._last: tuple[Version | None, tuple[Head, ...], Freshness]
         self._last = None, (), (NOWHERE, NEVER, NEVER)
-        self._absent = self._with_steady([*aggregate(self._ordered, (), 0, None)])
+        self._absent = self._add_time_independent([*aggregate(self._ordered, (), 0, None)])
 
     def _order_derived(self, names: list[str], plan: ViewPlan) -> None:
         time_dependent = time_dependent_features(plan.derived)
         indexes = {name: index for index, name in enumerate(names)}
-        self._steady: list[DerivedEvaluator] = []
+        self._time_independent: list[DerivedEvaluator] = []
         self._time_dependent: list[DerivedEvaluator] = []
-        for is_time_dependent, features in ((False, self._steady), (True, self._time_dependent)):
+        for is_time_dependent, features in (
+            (False, self._time_independent),
+            (True, self._time_dependent),
+        ):
             for name, expr in plan.derived:
                 if (name in time_dependent) == is_time_dependent:
                     features.append(DerivedEvaluator(expr, plan.schema, indexes))
@@ -112,7 +115,7 @@ class ViewReader:
     def values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
         """Returns the entity's values as of ``q`` (µs). Raises DamagedData for corrupt cells."""
         return self.with_time_dependent(
-            self._steady_values(entry, q) if entry.cells else self._absent, q
+            self._time_independent_values(entry, q) if entry.cells else self._absent, q
         )
 
     def with_time_dependent(self, steady: list[ValueAndState], q: int) -> list[ValueAndState]:
@@ -123,12 +126,14 @@ class ViewReader:
         add_derived(values, self._time_dependent, _EMPTY_ROW, q)
         return values
 
-    def _steady_values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
+    def _time_independent_values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
         memo = entry.memo
         if memo is not None and memo.begins <= q < memo.ends:
             return memo.values
         if memo is None and any(cell.waiting for cell in entry.cells):
-            return self._with_steady([*aggregate(self._ordered, entry.cells, q, self._ttl)])
+            return self._add_time_independent(
+                [*aggregate(self._ordered, entry.cells, q, self._ttl)]
+            )
         # Replaced, never modified: several threads may read the same entry.
         entry.memo = memo = self._compute_memo(memo, entry.cells, q)
         return memo.values
@@ -157,11 +162,11 @@ class ViewReader:
         for start, (window, hop, _) in zip(starts, self._windows, strict=True):
             valid_from = max(valid_from, start * hop + window)
             valid_until = min(valid_until, (start + 1) * hop + window)
-        values = self._with_steady([*chain(*parts)])
+        values = self._add_time_independent([*chain(*parts)])
         return Memo(starts, parts, since, until, valid_from, valid_until, values)
 
-    def _with_steady(self, values: list[ValueAndState]) -> list[ValueAndState]:
-        add_derived(values, self._steady, _EMPTY_ROW, 0)
+    def _add_time_independent(self, values: list[ValueAndState]) -> list[ValueAndState]:
+        add_derived(values, self._time_independent, _EMPTY_ROW, 0)
         return values
 
 
@@ -220,7 +225,7 @@ def add_derived(
         values.append(feature.value(values, row, q))
 
 
-def _groups(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
+def _group_readers(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
     """Creates a reader for each group that contains one of the given slots."""
     groups: dict[int, list[int]] = {}
     for index in indexes:
@@ -229,7 +234,7 @@ def _groups(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
     return [GroupReader(slots, number, members) for number, members in groups.items()]
 
 
-def splitter(
+def build_splitter(
     indexes: Sequence[int],
 ) -> Callable[[list[ValueAndState]], tuple[list[Any], list[str]]]:
     """Returns a function that splits the results at the given indexes into values and states."""

@@ -64,7 +64,7 @@ class IcebergEvents(ExternalTable):
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
         shape = ExternalSchema.of(self.source, schema)
         projection = Schema(*(fields[name] for name in shape.needed(types)))
-        row_filter = _filter(table.schema(), fields, shape.bounds(where))
+        row_filter = _build_row_filter(table.schema(), fields, shape.bounds(where))
         with wrap_driver_errors(self.address, HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
@@ -128,7 +128,7 @@ def _fields(table: Table, snapshot: int) -> list[NestedField]:
     return list({field.name: field for field in (*former.fields, *current.fields)}.values())
 
 
-def _filter(
+def _build_row_filter(
     schema: Schema, fields: Mapping[str, NestedField], where: Sequence[Condition]
 ) -> BooleanExpression:
     """Builds a row filter using current column names, skipping dropped columns."""

@@ -48,14 +48,14 @@ class ParquetEvents(ExternalTable):
 
     def latest(self) -> int:
         """Returns the snapshot id that covers all current files."""
-        return _snapshot(self._current())
+        return _compute_snapshot_id(self._current())
 
     def as_of(self, moment: int) -> int:
         """Returns the snapshot of the files written at or before the given time."""
         files = [file for file in self._current() if _mtime_ms(file) <= moment // 1_000]
         if not files:
             raise NotFound(f"{self.address} had no files at that time", "Use a later time.")
-        return _snapshot(files)
+        return _compute_snapshot_id(files)
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
@@ -199,7 +199,7 @@ class ParquetEvents(ExternalTable):
             for file in self._data_files(self._entries())
             if _mtime_ms(file) <= snapshot >> _CHECKSUM_BITS
         ]
-        if not files or _snapshot(files) != snapshot:
+        if not files or _compute_snapshot_id(files) != snapshot:
             raise NotFound(
                 f"files of {self.address} were changed or removed since it was read",
                 "Earlier snapshots stay readable only if existing files are left unchanged.",
@@ -224,7 +224,7 @@ def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
     return None
 
 
-def _snapshot(files: Sequence[FileInfo]) -> int:
+def _compute_snapshot_id(files: Sequence[FileInfo]) -> int:
     texts = (f"{file.path.rpartition('/')[2]} {file.size} {_mtime_ms(file)}\n" for file in files)
     checksum = zlib.crc32("".join(texts).encode()) & ((1 << _CHECKSUM_BITS) - 1)
     return _mtime_ms(files[-1]) << _CHECKSUM_BITS | checksum

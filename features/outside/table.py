@@ -30,7 +30,7 @@ from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_KEYS = {("text", "str"), ("int", "int")}
+_EQUALITY_PUSHDOWN_TYPES = {("text", "str"), ("int", "int")}
 _OPERATORS = {"==": "=", "<": "<", ">=": ">="}
 """Maps condition operators to their SQL equivalents."""
 
@@ -76,7 +76,7 @@ class ExternalSchema:
             dtype = self.source.columns[condition.column]
             if dtype == "time" and (bound := _time_bound(condition, kind, self.source.format)):
                 bounds.append(Condition(column, *bound))
-            elif condition.operator == "==" and (kind, dtype) in _KEYS:
+            elif condition.operator == "==" and (kind, dtype) in _EQUALITY_PUSHDOWN_TYPES:
                 bounds.append(Condition(column, "==", condition.value))
         return bounds
 
@@ -178,7 +178,7 @@ def _sql_literal(value: Any) -> str:
 
 Types = Mapping[str, DType]
 """The columns of a source to read, with their types."""
-_HIDDEN = {PARTITION: "int", OFFSET: "int"}
+_LAKE_ONLY_COLUMNS = {PARTITION: "int", OFFSET: "int"}
 """Columns that exist only in lake tables. They are null in external tables."""
 
 
@@ -277,7 +277,7 @@ class ExternalTable(ABC):
 
         As in ingestion, rows without an event time or availability time are skipped.
         """
-        source, types = self.source, {**self.source.columns, **_HIDDEN}
+        source, types = self.source, {**self.source.columns, **_LAKE_ONLY_COLUMNS}
         times = (source.event_time, source.available_at)
         read_types = {}
         for name in (*columns, *(condition.column for condition in where), *times):

@@ -109,7 +109,7 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
     try:
         return pc.cast(numbers, pa.float64())
     except pa.ArrowInvalid:
-        bad_row = column.first_bad(numbers, lambda some: pc.cast(some, pa.float64()))
+        bad_row = column.find_first_invalid(numbers, lambda some: pc.cast(some, pa.float64()))
     reason = "is too large for a float to hold exactly"
     raise column.bad_value(bad_row, numbers[bad_row].as_py(), reason, "Declare the column as int.")
 
@@ -233,12 +233,12 @@ def _parse_json_cells(column: Column, texts: pa.Array) -> list[Any]:
 def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     """Casts JSON values. Strings can be parsed as any type, but ``str`` accepts only strings."""
     if "<" in dtype:
-        return _json_nested(column, values, dtype)
+        return _cast_nested_json(column, values, dtype)
     kinds = {type(value) for value in values} - {type(None)}
     if kinds <= {str}:
         return _convert(column, pa.array(values, pa.string()), dtype)
-    if not kinds <= _JSON[dtype]:
-        invalid_types = kinds - _JSON[dtype]
+    if not kinds <= _ALLOWED_JSON_TYPES[dtype]:
+        invalid_types = kinds - _ALLOWED_JSON_TYPES[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in invalid_types)
         raise column.bad_value(row, values[row], f"is not {dtype}", HINTS[dtype])
     if str in kinds:
@@ -260,7 +260,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
         raise column.bad_value(row, values[row], "has too many digits to store", hint) from None
 
 
-_JSON: Mapping[DType, set[type]] = {
+_ALLOWED_JSON_TYPES: Mapping[DType, set[type]] = {
     "bool": {bool, str},
     "float": {float, int, str},
     "int": {int, float, str},
@@ -269,7 +269,7 @@ _JSON: Mapping[DType, set[type]] = {
 }
 
 
-def _json_nested(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
+def _cast_nested_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     is_map = dtype.startswith("map<")
     elements, keys = list[Any](), list[str]()
     for row, value in enumerate(values):

@@ -98,12 +98,12 @@ class Column:
     def row_error(self, row: int, why: str, hint: str) -> BadColumn:
         """Builds an error for a zero-based row, without showing its value."""
         row = self._row_of(row)
-        return BadColumn(f"{self}{self._row(row)}: {why}", hint, self.name, row)
+        return BadColumn(f"{self}{self._format_row(row)}: {why}", hint, self.name, row)
 
     def unclear(self, row: int | None, why: str, hint: str) -> Unclear:
         """Builds an error for an ambiguous value, or for the whole column if ``row`` is None."""
         row = None if row is None else self._row_of(row)
-        location = "" if row is None else self._row(row)
+        location = "" if row is None else self._format_row(row)
         return Unclear(f"{self}{location}: {why}", hint, self.name, row)
 
     def _row_of(self, index: int) -> int:
@@ -111,12 +111,12 @@ class Column:
             return index
         return int(np.searchsorted(self.offsets, index, side="right")) - 1
 
-    def _row(self, row: int) -> str:
+    def _format_row(self, row: int) -> str:
         if self.row_numbers is not None and row < len(self.row_numbers):
             return f", row {self.row_numbers[row]}"
         return f", row {self.first_row + row}"
 
-    def first_bad(self, values: pa.Array, convert: Callable[[pa.Array], Any]) -> int:
+    def find_first_invalid(self, values: pa.Array, convert: Callable[[pa.Array], Any]) -> int:
         """Finds the first row that fails to convert, using binary search."""
         good, bad = 0, len(values)
         while bad - good > 1:

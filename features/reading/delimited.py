@@ -32,7 +32,7 @@ from tondo.features.values.dtypes import DType
 _BLOCK_BYTES = 32 << 20
 _NULLS = ["", "\\N"]
 _PYTHON_BATCH_SIZE = 50_000
-_WIDTH = re.compile(r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)")
+_FIELD_COUNT_ERROR = re.compile(r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)")
 LineFilter = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
@@ -209,7 +209,7 @@ class DelimitedRows(TextTableReader):
         """Translates a parser error into BadInput if its cause is recognized."""
         if isinstance(error, UnicodeDecodeError) or "invalid UTF8" in str(error):
             return encoding_error(self.file, self.encoding)
-        if match := _WIDTH.search(str(error)):
+        if match := _FIELD_COUNT_ERROR.search(str(error)):
             row, fields = int(match["row"]) - self.layout.lines, int(match["fields"])
             return _field_count_error(self, row, fields)
         return error

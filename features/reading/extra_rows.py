@@ -41,7 +41,7 @@ _STATISTIC = rf"{_MEAN}|all|overall|median|count|min|max|minimum|maximum"
 _LABEL = re.compile(rf"\W*(?:{_TOTAL}|{_STATISTIC})(?: ?\(.*\))?\W*", re.IGNORECASE)
 _LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W*", re.IGNORECASE)
 """A label with the name of a group, such as ``Paris Total`` or ``Total for June``."""
-_ONLY_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
+_UNAMBIGUOUS_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
 """Words that always label a total and are never names."""
 _MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
 _LABEL_BYTES = b"aAeEuU\xe5\xe8"
@@ -59,12 +59,12 @@ _NUMBER = re.compile(
     rf"(?:{CURRENCIES}|%|{UNIT_NAMES})?\)?"
 )
 _DATE = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
-_LAST_ROWS = 8
+_TRAILING_ROWS = 8
 """The number of trailing rows that are checked for totals regardless of their label."""
 _SAMPLE_ROWS, _MIN_ROWS = 500, 5
 """The maximum and minimum number of rows used to profile the columns."""
 _MIN_MATCH_FRACTION = 0.98
-_MANY_DIGITS = 4
+_MIN_SIGNIFICANT_DIGITS = 4
 """The significant digits required to rule out a coincidental match with a sum."""
 
 
@@ -101,7 +101,7 @@ def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
     """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
     first, *others = [cell.strip() for cell in cells if cell.strip()]
     if _LONG_LABEL.fullmatch(first) and all(map(_NUMBER.fullmatch, others)):
-        is_plain = _LABEL.fullmatch(first) or _ONLY_LABEL.search(first)
+        is_plain = _LABEL.fullmatch(first) or _UNAMBIGUOUS_LABEL.search(first)
         return TOTALS if is_plain or is_at_end else None
     is_sentence = len(cells) == 1 and len(first.split()) > 2 and first[0].isupper()
     return NOTE if _NOTE.match(first) or (is_at_end and is_sentence) else None
@@ -113,7 +113,9 @@ def extra_rows(
     """Finds certain and suspected non-data rows, keyed by index. Columns are text or bytes."""
     if len(columns) < 2 or not len(columns[0]):
         return {}
-    sheet = _Sheet(names, [column.cast(pa.binary()) for column in columns], decimal, first_row)
+    sheet = _RowClassifier(
+        names, [column.cast(pa.binary()) for column in columns], decimal, first_row
+    )
     extra: dict[int, ExtraRow] = {}
     for row in sheet.candidates():
         cells = sheet.cells(row)
@@ -156,7 +158,7 @@ class _ColumnProfile:
         return self.has_digits and self.is_one_word
 
 
-class _Sheet:
+class _RowClassifier:
     """A batch of rows to classify. For speed, only candidates are inspected individually."""
 
     def __init__(
@@ -167,7 +169,7 @@ class _Sheet:
         self._filled = np.full(self._rows, len(columns))
         for column in columns:
             if column.null_count:
-                self._filled -= _mask(column.is_null())
+                self._filled -= _to_mask(column.is_null())
         self._texts = [column for column in columns if _may_have_labels(column)]
         self._has_label = self._find_labeled_rows()
         self._suspects = (self._has_label | self._find_sparse_rows() | self._headers()) & (
@@ -179,7 +181,7 @@ class _Sheet:
         self._has_subtotals = False
         self._last = self._rows - 1 - int(np.argmax(self._filled[::-1] > 0))
         self._closing = self._last + 1  # the first of the labeled rows at the end
-        while self._closing > max(1, self._last + 1 - _LAST_ROWS):
+        while self._closing > max(1, self._last + 1 - _TRAILING_ROWS):
             if not any(map(_LABEL.fullmatch, self.cells(self._closing - 1))):
                 break
             self._closing -= 1
@@ -187,28 +189,28 @@ class _Sheet:
 
     def candidates(self) -> list[int]:
         """Returns the sorted indices of rows that might not be data."""
-        ends = [0, *range(max(0, self._last + 1 - _LAST_ROWS), self._last + 1)]
+        ends = [0, *range(max(0, self._last + 1 - _TRAILING_ROWS), self._last + 1)]
         return sorted({*ends, *np.flatnonzero(self._suspects).tolist()})
 
     def cells(self, row: int) -> list[str]:
         """Returns a row's cells as strings, with "" for null."""
-        return [_text(column[row].as_py()) for column in self._columns]
+        return [_decode_cell(column[row].as_py()) for column in self._columns]
 
     def judge(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         """Classifies a row as a header, units, totals or a note. Returns None for data."""
         if [cell.casefold() for cell in cells] == [name.casefold() for name in self._names]:
             return HEADER, True
-        if not self._shapes:
+        if not self._column_profiles:
             return None
         if self._is_first_piece and row == 0 and self._has_units(cells):
             return UNITS, True
-        return self._as_totals(row, cells) or self._as_note(row, cells)
+        return self._classify_totals(row, cells) or self._classify_note(row, cells)
 
     def is_reordered_header(self, cells: Sequence[str]) -> bool:
         """Checks whether a row repeats the header names in a different order."""
         is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
         has_words = is_reordered and not any(map(_NUMBER.fullmatch, cells))
-        return has_words and any(shape.is_typed for shape in self._shapes)
+        return has_words and any(shape.is_typed for shape in self._column_profiles)
 
     def leave_out(self, row: int, kind: str) -> None:
         """Excludes a row from the sums of later ones, and starts a new group for subtotals."""
@@ -222,7 +224,9 @@ class _Sheet:
         return subtotal_rows(self._texts, lambda: self._number_columns(skipped_rows))
 
     def _number_columns(self, skipped_rows: list[int]) -> Iterator[npt.NDArray[np.float64]]:
-        for index in (index for index, shape in enumerate(self._shapes) if shape.is_number):
+        for index in (
+            index for index, shape in enumerate(self._column_profiles) if shape.is_number
+        ):
             numbers = None
             if self._decimal != ",":
                 with suppress(pa.ArrowInvalid):  # much faster, for plain numbers
@@ -241,28 +245,30 @@ class _Sheet:
             ends = pa.py_buffer(np.array([0, data.size], np.int64))
             all_bytes = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])
             if pc.match_substring_regex(all_bytes, _MAY_BE_LABEL)[0].as_py():
-                has_label |= _mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
+                has_label |= _to_mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
         return has_label
 
     def _find_sparse_rows(self) -> Mask:
         """Flags rows with at most half the median cell count, unless such rows are common."""
         median_cells = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
         sparse: Mask = (self._filled > 0) & (self._filled <= median_cells / 2)
-        return sparse if sparse.sum() <= max(_LAST_ROWS, self._rows / 4) else np.zeros_like(sparse)
+        return (
+            sparse if sparse.sum() <= max(_TRAILING_ROWS, self._rows / 4) else np.zeros_like(sparse)
+        )
 
     def _headers(self) -> Mask:
         # The first cell of a header can have a byte-order mark, where files were concatenated.
         index = max((index for index, name in enumerate(self._names) if name), default=0)
         names = pa.array([name.encode() for name in self._names], pa.binary())
-        in_any_order = _mask(pc.is_in(self._columns[index], names))
+        in_any_order = _to_mask(pc.is_in(self._columns[index], names))
         if not in_any_order.any():
             return in_any_order
         for column in self._columns:
-            in_any_order = in_any_order & _mask(pc.is_in(column, names))
-        return in_any_order | _mask(pc.equal(self._columns[index], self._names[index].encode()))
+            in_any_order = in_any_order & _to_mask(pc.is_in(column, names))
+        return in_any_order | _to_mask(pc.equal(self._columns[index], self._names[index].encode()))
 
     @cached_property
-    def _shapes(self) -> list[_ColumnProfile]:
+    def _column_profiles(self) -> list[_ColumnProfile]:
         """Each column's profile, or an empty list if there are no data rows to sample."""
         rows = np.flatnonzero(~self._suspects & (self._filled > 0))
         rows = rows[rows != self._last]
@@ -273,7 +279,7 @@ class _Sheet:
         return [self._shape(column.take(sample).to_pylist()) for column in self._columns]
 
     def _shape(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
-        texts = [text for text in map(_text, cells) if not _is_blank(text)]
+        texts = [text for text in map(_decode_cell, cells) if not _is_blank(text)]
         numbers = [abs(number) for number in map(self._number, texts) if not math.isnan(number)]
         threshold = max(1.0, _MIN_MATCH_FRACTION * len(texts))
         return _ColumnProfile(
@@ -287,11 +293,13 @@ class _Sheet:
 
     def _blanks(self, cells: Sequence[str]) -> list[_ColumnProfile]:
         """Returns the normally filled columns that are blank in this row."""
-        pairs = zip(cells, self._shapes, strict=True)
+        pairs = zip(cells, self._column_profiles, strict=True)
         return [shape for cell, shape in pairs if shape.is_filled and _is_blank(cell)]
 
     def _has_units(self, cells: Sequence[str]) -> bool:
-        pairs = [(c, s) for c, s in zip(cells, self._shapes, strict=True) if not _is_blank(c)]
+        pairs = [
+            (c, s) for c, s in zip(cells, self._column_profiles, strict=True) if not _is_blank(c)
+        ]
         number_cells = [cell for cell, shape in pairs if shape.is_number]
         if not pairs:  # only dashes, for numbers without a unit
             return self._last >= _MIN_ROWS and not all(cells) and len(self._blanks(cells)) > 2
@@ -303,35 +311,35 @@ class _Sheet:
         is_known = any(map(_UNIT.fullmatch, number_cells))
         return is_known or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
-    def _as_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
+    def _classify_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         texts = [i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))]
         for index in texts:
             if _LABEL.fullmatch(cells[index]) or _LONG_LABEL.fullmatch(cells[index]):
-                return self._as_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
-        if texts or row - self._group_start < 3 or not self._stands_out(cells):
+                return self._classify_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
+        if texts or row - self._group_start < 3 or not self._has_large_number(cells):
             return None
         min_matches = 1 if self._blanks(cells) else 2
         return (TOTALS, True) if len(self._sums(row, cells)) >= min_matches else None
 
-    def _as_labeled_totals(
+    def _classify_labeled_totals(
         self, row: int, cells: Sequence[str], index: int, *, is_alone: bool
     ) -> RowVerdict | None:
         """Classifies a row that has a label such as Total in column ``index``.
 
         ``is_alone`` means that no other column has text.
         """
-        label, profile, blanks = cells[index], self._shapes[index], self._blanks(cells)
-        is_plain = bool(_LABEL.fullmatch(label) or _ONLY_LABEL.search(label))
+        label, profile, blanks = cells[index], self._column_profiles[index], self._blanks(cells)
+        is_plain = bool(_LABEL.fullmatch(label) or _UNAMBIGUOUS_LABEL.search(label))
         is_closing = row >= self._closing
-        if profile.is_typed and not _is_like_a_code(label):
-            if is_alone and (blanks or (is_plain and row > self._last - _LAST_ROWS)):
+        if profile.is_typed and not _looks_like_code(label):
+            if is_alone and (blanks or (is_plain and row > self._last - _TRAILING_ROWS)):
                 return TOTALS, True
         elif is_plain and is_alone and self._lacks_id_and_time(cells, index):
             return TOTALS, True
         elif blanks:
             if label in self._values and not (is_plain and profile.has_ids):
                 return None
-        elif not (profile.has_ids or (is_alone and _ONLY_LABEL.search(label))):
+        elif not (profile.has_ids or (is_alone and _UNAMBIGUOUS_LABEL.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
             column = self._columns[index]
@@ -348,7 +356,7 @@ class _Sheet:
     def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
         """Checks for a word in place of the id, a blank time, and at least one more blank."""
         blanks = self._blanks(cells)
-        has_no_id = self._shapes[index].has_ids and not _is_like_a_code(cells[index])
+        has_no_id = self._column_profiles[index].has_ids and not _looks_like_code(cells[index])
         return has_no_id and len(blanks) > 1 and any(shape.is_date for shape in blanks)
 
     def _adds_up(self, row: int, cells: Sequence[str], label: str) -> bool:
@@ -361,7 +369,7 @@ class _Sheet:
             return False  # a flag often equals the sum of the flags above it
         previous_row = self.cells(row - 1) if row else []
         names_group = any(cell and label != cell and cell in label.split() for cell in previous_row)
-        if names_group or _ONLY_LABEL.search(label):
+        if names_group or _UNAMBIGUOUS_LABEL.search(label):
             return True
         all_match = len(sums) == len(numbers)
         if all_match and self._has_subtotals:
@@ -371,10 +379,10 @@ class _Sheet:
         for index in sums:
             if np.count_nonzero(np.diff(self._running_sums(index))) < 3:
                 continue  # it equals the only other number that is not 0, as a rare flag does
-            size, largest = abs(numbers[index]), self._shapes[index].largest
+            size, largest = abs(numbers[index]), self._column_profiles[index].largest
             if (
                 size > 2 * largest
-                or len(re.sub(r"\D", "", cells[index]).strip("0")) >= _MANY_DIGITS
+                or len(re.sub(r"\D", "", cells[index]).strip("0")) >= _MIN_SIGNIFICANT_DIGITS
             ):
                 return True
             if all_match and size > largest and (len(sums) > 1 or row >= self._closing):
@@ -390,7 +398,7 @@ class _Sheet:
         return any(
             number >= self._running_sums(index)[row] - self._skipped_sums[index] > 20 * largest > 0
             for index, number in numbers.items()
-            for largest in [self._shapes[index].largest]
+            for largest in [self._column_profiles[index].largest]
         )
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
@@ -403,34 +411,34 @@ class _Sheet:
             decimals = len(f"{number:.9f}".rstrip("0").partition(".")[2])
             if abs(number - mean) > (0.51 * 10**-decimals if decimals else 1e-9):
                 return False
-        return any(abs(n) < self._shapes[index].largest for index, n in numbers.items())
+        return any(abs(n) < self._column_profiles[index].largest for index, n in numbers.items())
 
     @cached_property
     def _values(self) -> frozenset[str]:
         """Label-like strings that occur in complete rows and are therefore ordinary values."""
         complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
-        for column, shape in zip(self._columns, self._shapes, strict=True):
+        for column, shape in zip(self._columns, self._column_profiles, strict=True):
             if shape.is_filled:
-                complete &= _mask(column.is_valid()) & ~_mask(pc.is_in(column, placeholders))
+                complete &= _to_mask(column.is_valid()) & ~_to_mask(pc.is_in(column, placeholders))
         texts = (column.filter(pa.array(complete)).unique() for column in self._columns)
-        return frozenset(_text(cell) for column in texts for cell in column.to_pylist())
+        return frozenset(_decode_cell(cell) for column in texts for cell in column.to_pylist())
 
-    def _as_note(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
-        if not self._is_like_a_note(row, cells):
+    def _classify_note(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
+        if not self._looks_like_note(row, cells):
             return None
         index = next(index for index, cell in enumerate(cells) if cell)
-        if self._shapes[index].is_typed or self._lacks_id_and_time(cells, index):
+        if self._column_profiles[index].is_typed or self._lacks_id_and_time(cells, index):
             return NOTE, True
         is_marked = _NOTE.match(cells[index]) or cells[index].endswith(":")
-        return (NOTE, False) if is_marked or self._shapes[index].is_one_word else None
+        return (NOTE, False) if is_marked or self._column_profiles[index].is_one_word else None
 
-    def _is_like_a_note(self, row: int, cells: Sequence[str]) -> bool:
+    def _looks_like_note(self, row: int, cells: Sequence[str]) -> bool:
         filled = [index for index, cell in enumerate(cells) if cell]
-        text, profile = cells[filled[0]], self._shapes[filled[0]]
+        text, profile = cells[filled[0]], self._column_profiles[filled[0]]
         if len(self._blanks(cells)) < len(filled):
             return False
-        is_at_end = row > self._last - _LAST_ROWS
+        is_at_end = row > self._last - _TRAILING_ROWS
         if _NOTE.match(text) or (text.endswith(":") and is_at_end):
             return is_at_end or profile.has_digits or profile.is_one_word
         if len(filled) > 1 or self._last < _MIN_ROWS or _is_blank(text):
@@ -445,15 +453,17 @@ class _Sheet:
             and len(text.split()) > (1 if profile.has_digits else 2)
         )
 
-    def _stands_out(self, cells: Sequence[str]) -> bool:
+    def _has_large_number(self, cells: Sequence[str]) -> bool:
         """Checks whether a row has a number large enough to be a total."""
-        pairs = zip(cells, self._shapes, strict=True)
+        pairs = zip(cells, self._column_profiles, strict=True)
         return any(s.is_number and abs(self._number(c)) > 2 * s.largest for c, s in pairs)
 
     def _numbers(self, cells: Sequence[str]) -> dict[int, float]:
         """Returns a row's values in the numeric columns, keyed by column index."""
         numbers = enumerate(map(self._number, cells))
-        return {i: n for i, n in numbers if self._shapes[i].is_number and not math.isnan(n)}
+        return {
+            i: n for i, n in numbers if self._column_profiles[i].is_number and not math.isnan(n)
+        }
 
     def _sums(self, row: int, cells: Sequence[str]) -> list[int]:
         """Returns the columns in which the row equals the running total or group subtotal.
@@ -473,7 +483,9 @@ class _Sheet:
         """Returns a column's prefix sums, starting with 0."""
         if index not in self._running:
             codes = self._columns[index].fill_null(b"").dictionary_encode()
-            numbers = np.array([self._number(_text(c)) for c in codes.dictionary.to_pylist()])
+            numbers = np.array(
+                [self._number(_decode_cell(c)) for c in codes.dictionary.to_pylist()]
+            )
             column = np.nan_to_num(numbers)[codes.indices.to_numpy()]
             self._running[index] = np.concatenate([[0.0], np.cumsum(column)])
         return self._running[index]
@@ -494,11 +506,11 @@ def _may_have_labels(column: pa.Array) -> bool:
     return any(byte in text for byte in _LABEL_BYTES)
 
 
-def _mask(flags: pa.Array) -> Mask:
+def _to_mask(flags: pa.Array) -> Mask:
     return np.asarray(flags.fill_null(False).to_numpy(zero_copy_only=False))
 
 
-def _text(cell: bytes | None) -> str:
+def _decode_cell(cell: bytes | None) -> str:
     return (cell or b"").decode(errors="replace").strip().removeprefix("\ufeff")
 
 
@@ -510,7 +522,7 @@ def _has_digits(text: str) -> bool:
     return re.search(r"\d", text) is not None
 
 
-def _is_like_a_code(label: str) -> bool:
+def _looks_like_code(label: str) -> bool:
     """Checks whether a label may be an id or product, such as ``total-17`` or ``Total 5W30``."""
     is_sentence = len(label.split()) > 2 or ":" in label
     return _has_digits(label) and not (is_sentence or re.search(r"\d{4}|\(", label))

@@ -23,12 +23,12 @@ def file_order(paths: Iterable[Path]) -> Callable[[Path], list[_NameKey]]:
     """
     names = {_with_separators(name) for path in paths for name in path.parts}
     is_day_first = any(int(date[0]) > 12 for name in names for date in _YEAR_LAST.findall(name))
-    numbered = {_shape(name) for name in names if not _year(name)}
+    numbered = {_name_pattern(name) for name in names if not _extract_year(name)}
 
     def name_key(name: str) -> _NameKey:
         text = _with_separators(name)
-        year = 0 if _shape(text) in numbered else _year(text)
-        words = _words(_YEAR_LAST.sub(r"\2-\1-\3", text) if is_day_first else text)
+        year = 0 if _name_pattern(text) in numbered else _extract_year(text)
+        words = _tokenize(_YEAR_LAST.sub(r"\2-\1-\3", text) if is_day_first else text)
         month = next(filter(None, map(month_number, words)), 0)
         return year, month, [(int(w), "") if w.isdecimal() else (-1, w) for w in words], name
 
@@ -39,13 +39,13 @@ def _with_separators(name: str) -> str:
     return _COMPACT_YEAR_LAST.sub(r"\1-\2-\3", name)
 
 
-def _words(name: str) -> list[str]:
+def _tokenize(name: str) -> list[str]:
     return re.findall(r"\d+|[^\W\d_]+", re.sub(r"(\.[a-z]\w*)+$", "", name.casefold()))
 
 
-def _shape(name: str) -> tuple[str, ...]:
-    return tuple("0" if word.isdecimal() else word for word in _words(name))
+def _name_pattern(name: str) -> tuple[str, ...]:
+    return tuple("0" if word.isdecimal() else word for word in _tokenize(name))
 
 
-def _year(name: str) -> int:
-    return next((int(word) for word in _words(name) if re.fullmatch(_YEAR, word)), 0)
+def _extract_year(name: str) -> int:
+    return next((int(word) for word in _tokenize(name) if re.fullmatch(_YEAR, word)), 0)

@@ -18,7 +18,7 @@ Floats = npt.NDArray[np.float64]
 _MIN_NUMBERS, _MIN_TIMES = 10, 50
 _MIN_SCALE_RATIO = 8
 """The minimum ratio between two medians that suggests different units."""
-_DAILY_RHYTHM, _SHIFT_HOURS = 0.5, 1.5
+_MIN_CONCENTRATION, _SHIFT_HOURS = 0.5, 1.5
 """How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
 
 
@@ -28,10 +28,10 @@ def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
         return
     for name in next(iter(rows_by_file.values())).column_names:
         columns = {path: rows[name].combine_chunks() for path, rows in rows_by_file.items()}
-        yield from [*_unit_notes(name, columns)] or _change_notes(name, columns)
+        yield from [*_unit_warnings(name, columns)] or _change_warnings(name, columns)
 
 
-def _unit_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
     kind = next(iter(columns.values())).type
     is_time = pa.types.is_timestamp(kind)
     is_number = pa.types.is_integer(kind) or pa.types.is_floating(kind)
@@ -42,10 +42,10 @@ def _unit_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
         non_null = column.drop_null()
         floats = np.asarray(non_null.cast(pa.int64()) if is_time else non_null, np.float64)
         values[path] = floats[np.isfinite(floats)]
-    yield from (_hour_notes if is_time else _scale_notes)(name, values)
+    yield from (_time_zone_warnings if is_time else _scale_warnings)(name, values)
 
 
-def _change_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
     for old, new in pairwise(columns):
         if change := abrupt_change(columns[old], columns[new], is_id=is_named_like_an_id(name)):
             yield (
@@ -64,7 +64,7 @@ def differ_in_scale(small: Floats, large: Floats) -> bool:
     )
 
 
-def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
     sizes = {path: np.abs(numbers[numbers != 0]) for path, numbers in values.items()}
     medians = {
         path: float(np.median(numbers))
@@ -83,14 +83,14 @@ def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
             return
 
 
-def _hour_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
     # As points on a circle, 23:00 and 01:00 have their mean at midnight.
     means = {
         path: np.exp(2j * np.pi * (times % DAY) / DAY).mean()
         for path, times in values.items()
         if len(times) >= _MIN_TIMES and np.ptp(times) > 2 * DAY and np.ptp(times % DAY)
     }
-    paths = [path for path, mean in means.items() if abs(mean) > _DAILY_RHYTHM]
+    paths = [path for path, mean in means.items() if abs(mean) > _MIN_CONCENTRATION]
     for before, after in pairwise(paths):
         hours = np.angle(means[after] / means[before]) * 12 / np.pi
         noise = 12 / np.sqrt(min(len(values[before]), len(values[after])))

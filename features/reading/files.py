@@ -41,7 +41,7 @@ KINDS = {
 }
 COMPRESSED = {".gz": "gzip", ".zst": "zstd", ".zstd": "zstd", ".bz2": "bz2", ".lz4": "lz4"}
 SUPPORTED_SUFFIXES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
-_NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
+_NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,14 +107,14 @@ def _list_files(path: Path) -> Iterator[Path]:
     if not path.is_dir():
         yield path
         return
-    files = [entry for entry, reason in _entries(path) if reason is None]
+    files = [entry for entry, reason in _walk_folder(path) if reason is None]
     if not files:
         what = "; ".join([f"no files found in {path}", *omission_remarks([path])])
         raise BadInput(what, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
     yield from files
 
 
-def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
+def _walk_folder(folder: Path) -> Iterator[tuple[Path, str | None]]:
     """Walks a folder in sorted order, yielding each entry and the reason to skip it, if any."""
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
@@ -126,7 +126,7 @@ def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
         elif entry.is_symlink():
             yield entry, "links to folders are only followed if you pass them directly"
         elif os.access(entry, os.R_OK | os.X_OK):
-            yield from _entries(entry)
+            yield from _walk_folder(entry)
         else:
             yield entry, "permission denied"
 
@@ -136,7 +136,7 @@ def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
     for folder in filter(Path.is_dir, map(Path, paths)):
         omitted: dict[str, list[str]] = {}
         checksums = 0
-        for entry, reason in _entries(folder):
+        for entry, reason in _walk_folder(folder):
             if reason is not None and entry.suffix == ".crc":  # Spark writes one for every file
                 checksums += 1
             elif reason is not None:
@@ -157,11 +157,11 @@ def folder_columns(path: Path) -> dict[str, str | None]:
     columns: list[tuple[str, str | None]] = []
     for folder in takewhile(is_partition, path.absolute().parents):
         name, _, value = folder.name.partition("=")
-        columns.append((unquote(name), None if value == _NO_VALUE else unquote(value)))
+        columns.append((unquote(name), None if value == _NULL_PARTITION else unquote(value)))
     return dict(reversed(columns))
 
 
-_KINDS = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "parquet": "Parquet"}
+_FORMAT_NAMES = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "parquet": "Parquet"}
 
 _ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
 
@@ -176,6 +176,6 @@ def wrap_read_errors(file: DataFile) -> Iterator[None]:
             raise
         reason = str(error).partition("\n")[0]
         raise BadInput(
-            f"{file.name} cannot be read as {_KINDS.get(file.kind, file.kind)}: {reason}",
+            f"{file.name} cannot be read as {_FORMAT_NAMES.get(file.kind, file.kind)}: {reason}",
             "Check that the file was written completely and has the right extension.",
         ) from None

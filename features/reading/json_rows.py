@@ -59,7 +59,7 @@ class JsonRows(FileReader):
         encoding = detect_encoding(file, format.encoding)
         single, repeated = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
-        rows = _rows(file, encoding, document, lambda position, keys: None)
+        rows = _iter_objects(file, encoding, document, lambda position, keys: None)
         sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
         top = dict.fromkeys(name for row in sample for name in row)
         names = dict.fromkeys(name for row in sample for name in names_of(row, columns))
@@ -91,17 +91,17 @@ class JsonRows(FileReader):
                     )
 
         reject_duplicates("", self.repeated)
-        rows = _rows(self.file, self.encoding, self.document, reject_duplicates)
+        rows = _iter_objects(self.file, self.encoding, self.document, reject_duplicates)
         seen_fields = {*self.top, *names, *(name.partition(".")[0] for name in names)}
         while batch := list(itertools.islice(rows, _PIECE_ROWS)):
             objects = [row for _, row in batch]
             columns = {name: values_of(objects, name) for name in names}
             new_fields = sorted(set[str]().union(*objects) - seen_fields)
             seen_fields.update(new_fields)
-            remarks = [self._late_fields(new_fields)] if new_fields else []
+            remarks = [self._late_fields_warning(new_fields)] if new_fields else []
             yield Piece(columns, len(batch), batch[0][0], remarks=remarks)
 
-    def _late_fields(self, names: Sequence[str]) -> str:
+    def _late_fields_warning(self, names: Sequence[str]) -> str:
         listing = ", ".join(map(repr, names[:_MAX_LISTED])) + ", …" * (len(names) > _MAX_LISTED)
         return (
             f"{self.file.name}: skipped {listing}, which the first {_PIECE_ROWS:,} rows do not "
@@ -135,7 +135,7 @@ def value_of(row: Mapping[str, Any], name: str) -> Any:
     return value_of(inside, rest) if isinstance(inside, Mapping) else None
 
 
-def _rows(
+def _iter_objects(
     file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check: KeyCheck
 ) -> Rows:
     """Yields each JSON object with its line number or array position."""
@@ -270,7 +270,7 @@ def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
         if _are_labels(document, column_names) and not _are_labels(cells[0], column_names):
             return cells
     if column_names.isdisjoint(map(normalize_name, document)):
-        tables = list(_tables(document))
+        tables = list(_find_tables(document))
         filled = [table for table in tables if table]
         if len(filled) == 1 or (column_names and tables and not filled):
             return next(iter(filled), [])
@@ -294,10 +294,10 @@ def _are_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool
     return all(name.isdigit() for name in names)
 
 
-def _tables(value: Any) -> Iterator[Sequence[_Row]]:
+def _find_tables(value: Any) -> Iterator[Sequence[_Row]]:
     """Yields the lists of objects in a document, without descending into rows."""
     if isinstance(value, dict):
         for part in value.values():
-            yield from _tables(part)
+            yield from _find_tables(part)
     elif isinstance(value, list) and all(isinstance(row, dict) for row in value):
         yield value

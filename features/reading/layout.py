@@ -74,7 +74,7 @@ class TextTableReader(FileReader):
         for column in values.values():
             keep |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
         if names and not keep.all():
-            remarks += self._without_values(columns, ~keep, extra, first_row)
+            remarks += self._empty_row_warnings(columns, ~keep, extra, first_row)
         keep[[index for index, row in extra.items() if not row.is_kept]] = False
         numbers = None
         if not keep.all():
@@ -82,7 +82,7 @@ class TextTableReader(FileReader):
             numbers = (np.flatnonzero(keep) + first_row).tolist()
         return Piece(values, int(keep.sum()), first_row, self.layout.decimal, numbers, remarks)
 
-    def _without_values(
+    def _empty_row_warnings(
         self, columns: Sequence[pa.Array], is_empty: Mask, extra: Iterable[int], first_row: int
     ) -> tuple[str, ...]:
         """Returns a warning about rows that have values only in unread columns."""
@@ -103,10 +103,10 @@ def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None =
     """
     sep_line, declared = _SEPARATOR_LINE.match(text), {normalize_name(name) for name in columns}
     separators = sep_line[1] if sep_line else _SEPARATORS
-    rows = {each: _pad_header([*_rows(text, each, bool(sep_line))]) for each in separators}
+    rows = {each: _pad_header([*_parse_rows(text, each, bool(sep_line))]) for each in separators}
     separator, header_index = max(
         ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MAX_HEADER_ROWS))),
-        key=lambda candidate: _score(rows[candidate[0]], candidate[1], declared),
+        key=lambda candidate: _score_header(rows[candidate[0]], candidate[1], declared),
     )
     (lines, names), data_rows = rows[separator][header_index], rows[separator][header_index + 1 :]
     cells = [row for _, row in data_rows]
@@ -143,7 +143,7 @@ def detect_decimal(
     )
 
 
-def _rows(text: str, separator: str, has_sep_line: bool) -> Iterator[Row]:
+def _parse_rows(text: str, separator: str, has_sep_line: bool) -> Iterator[Row]:
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator)
     with suppress(csv.Error):  # very long fields
         for cells in itertools.islice(reader, int(has_sep_line), _SAMPLE_ROWS):
@@ -159,7 +159,7 @@ def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
     return [(n, [*cells, ""] if len(cells) == width - 1 else cells) for n, cells in rows]
 
 
-def _score(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
+def _score_header(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
     """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
     cells = rows[index][1]
     matches = len(columns & {normalize_name(cell) for cell in cells})

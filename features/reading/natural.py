@@ -21,19 +21,19 @@ _CODE = r"^\s*(?:[+-]?0\d|\+|-?\d{2,}[eE]\+?\d)"
 Programs write a number with a single digit before the exponent: 1.2e6.
 """
 _SPACED = r"^\s|\s$"
-_LONG = r"^-?\d{16,}$"
+_LONG_INTEGER = r"^-?\d{16,}$"
 """Whole numbers with more digits than a float can represent."""
-CODES = f"{_CODE}|{_LONG}"
+CODES = f"{_CODE}|{_LONG_INTEGER}"
 """Matches identifiers that look like numbers."""
-_LOSSY_FLOAT = f"{_CODE}|{_SPACED}|{_LONG}"
+_LOSSY_FLOAT = f"{_CODE}|{_SPACED}|{_LONG_INTEGER}"
 Cast = Callable[[Column, pa.Array], pa.Array | None]
 
 
-def _ints(column: Column, texts: pa.Array) -> pa.Array | None:
+def _try_ints(column: Column, texts: pa.Array) -> pa.Array | None:
     return _keep_if_lossless(strict_cast(texts, pa.int64()), texts, f"{_CODE}|{_SPACED}|^0x")
 
 
-def _floats(column: Column, texts: pa.Array) -> pa.Array | None:
+def _try_floats(column: Column, texts: pa.Array) -> pa.Array | None:
     if column.decimal in (None, "."):
         return _keep_if_lossless(strict_cast(texts, pa.float64()), texts, _LOSSY_FLOAT)
     try:
@@ -49,18 +49,18 @@ def _keep_if_lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> 
     return numbers
 
 
-def _instants(column: Column, texts: pa.Array) -> pa.Array | None:
+def _try_timestamps(column: Column, texts: pa.Array) -> pa.Array | None:
     times = strict_cast(texts, UTC)
     return None if times is None or is_outside_calendar(times) else times
 
 
 _KINDS: Mapping[pa.DataType, Cast] = {
-    pa.int64(): _ints,
-    pa.float64(): _floats,
+    pa.int64(): _try_ints,
+    pa.float64(): _try_floats,
     pa.bool_(): lambda column, texts: strict_cast(texts, pa.bool_()),
     pa.date32(): lambda column, texts: strict_cast(texts, pa.date32()),
     pa.timestamp("us"): lambda column, texts: strict_cast(texts, pa.timestamp("us")),
-    UTC: _instants,
+    UTC: _try_timestamps,
 }
 """The types that can be inferred, the narrowest first."""
 INFERRED = (*_KINDS, pa.null())
@@ -141,7 +141,7 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
     Text may contain numbers and times. Raises Unclear if a value is ambiguous.
     """
     if isinstance(values, list):
-        values = _array(column, values)
+        values = _to_array(column, values)
     if kind_of(values.type) != "text":
         return natural_type(values.type)
     texts = values.cast(pa.string())
@@ -164,7 +164,7 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
     return "str", ""
 
 
-def _array(column: Column, values: list[Any]) -> pa.Array:
+def _to_array(column: Column, values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
     except OverflowError:

@@ -38,26 +38,26 @@ WITH_UNIT = re.compile(
 _AMOUNT = r"\d[\d.,' ]*[.,]\d+"
 _NEGATIVE = rf"^(?:\(({_AMOUNT})\)|({_AMOUNT})-)$"
 """Negative amounts in accounts. Without a separator, (1) may be a footnote and 65- a range."""
-_FIRST_ROWS = 100
+_PROBE_ROWS = 100
 _MIN_THOUSANDS_MATCHES = 10
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
 _GAP = "[ '\u2019\u00a0\u202f]"
 """Thousands separators that cannot be a decimal separator."""
-_SIGNS = {".": (r"\.", ","), ",": (",", r"\.")}
+_SEPARATOR_PATTERNS = {".": (r"\.", ","), ",": (",", r"\.")}
 """Maps each decimal separator to regexes for itself and its thousands separator."""
 _PLAIN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
 _FLOATS = {
     sign: rf"(?:\d+{point}?\d*|{point}\d+)(?:e[+-]?\d+)?"
     rf"|\d{{1,3}}(?:(?:{group}|{_GAP})\d{{3}})+(?:{point}\d*)?"
-    for sign, (point, group) in _SIGNS.items()
+    for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
     "": rf"{_PLAIN}|\d{{1,3}}(?:{_GAP}\d{{3}})+(?:\.\d*)?|\d{{1,3}}(?:,\d{{3}})+\.\d*"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
 _INTS = {
     sign: rf"\d+(?:{point}0*)?|\d{{1,3}}(?:(?:{group}|{_GAP})\d{{3}})+(?:{point}0*)?"
-    for sign, (point, group) in _SIGNS.items()
+    for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
     "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GAP}\d{{3}})+"
     r"|\d{1,3}(?:,\d{3}){2,}",
@@ -70,11 +70,11 @@ _UNAMBIGUOUS = {
         rf"[+-]?(?:\d*{point}(?:\d{{1,2}}|\d{{4,}})|0{point}\d+|\d{{4,}}{point}\d+"
         rf"|\d{{1,3}}(?:{group}\d{{3}})+{point}\d*|\d{{1,3}}(?:{group}\d{{3}}){{2,}})"
     )
-    for sign, (point, group) in _SIGNS.items()
+    for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 }
-_WHOLE = {
+_GROUPED_INTEGER = {
     sign: re.compile(rf"[+-]?\d{{1,3}}(?:{group}\d{{3}})*{group}(?!000)\d{{3}}")
-    for sign, (_, group) in _SIGNS.items()
+    for sign, (_, group) in _SEPARATOR_PATTERNS.items()
 }
 """Whole numbers whose separators can only be thousands separators."""
 
@@ -86,7 +86,7 @@ def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
     rows are tried separately.
     """
     try:
-        pc.cast(texts[:_FIRST_ROWS], kind)
+        pc.cast(texts[:_PROBE_ROWS], kind)
         return pc.cast(texts, kind)
     except pa.ArrowInvalid:
         return None
@@ -112,7 +112,9 @@ def _strip_sign(text: str) -> str:
 
 def _implied_separators(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
     separators = {sign for n in numbers for sign, form in _UNAMBIGUOUS.items() if form.fullmatch(n)}
-    return separators | {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n)}
+    return separators | {
+        sign for n in whole for sign, form in _GROUPED_INTEGER.items() if form.fullmatch(n)
+    }
 
 
 def _strip_units(texts: Iterable[str]) -> list[str]:
@@ -133,7 +135,7 @@ def parse_floats(column: Column, texts: pa.Array) -> pa.Array:
     if numbers is None:
         numbers = _parse_numbers(column, texts, "float", pa.float64())
     elif column.decimal == UNCLEAR:
-        _check(column, texts, pc.invert(_matches(texts, _AMBIGUOUS)), "float")
+        _check_values(column, texts, pc.invert(_matches(texts, _AMBIGUOUS)), "float")
     if column.decimal != "," and not column.format.decimal:
         column.remarks.add(
             f"column {column.name!r} may need --decimal , for thousands: numbers like 1.250 were "
@@ -151,7 +153,7 @@ def parse_floats(column: Column, texts: pa.Array) -> pa.Array:
 
 def _count_possible_thousands(texts: pa.Array) -> int:
     """Counts numbers like 1.250. Returns 0 if there are few, or any point must be decimal."""
-    for part in (texts[:_FIRST_ROWS], texts):  # the first rows usually rule it out
+    for part in (texts[:_PROBE_ROWS], texts):  # the first rows usually rule it out
         dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
         if _matches(dotted, _AMBIGUOUS).false_count:
             return 0
@@ -163,7 +165,7 @@ def parse_ints(column: Column, texts: pa.Array) -> pa.Array:
     if (numbers := strict_cast(texts, pa.int64())) is not None:
         # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
         has_wrapped = pc.and_(pc.less(numbers, 0), pc.starts_with(texts, "0"))
-        _check(column, texts, pc.invert(pc.fill_null(has_wrapped, False)), "int")
+        _check_values(column, texts, pc.invert(pc.fill_null(has_wrapped, False)), "int")
         return numbers
     return _parse_numbers(column, replace_with_null(texts, _NOT_A_NUMBER), "int", pa.int64())
 
@@ -172,12 +174,12 @@ def parse_bools(column: Column, texts: pa.Array) -> pa.Array:
     """Parses booleans, such as true, t, yes and 1."""
     if (values := strict_cast(texts, pa.bool_())) is not None:
         return values
-    words = pc.utf8_lower(tidy(texts))
-    _check(column, texts, pc.or_(pc.is_in(words, _BOOLS), words.is_null()), "bool")
+    words = pc.utf8_lower(clean_strings(texts))
+    _check_values(column, texts, pc.or_(pc.is_in(words, _BOOLS), words.is_null()), "bool")
     return pc.if_else(words.is_null(), pa.scalar(None, pa.bool_()), pc.is_in(words, _TRUE))
 
 
-def tidy(texts: pa.Array) -> pa.Array:
+def clean_strings(texts: pa.Array) -> pa.Array:
     """Trims whitespace and replaces missing-value markers with null."""
     return replace_with_null(pc.utf8_trim_whitespace(texts), MISSING)
 
@@ -190,12 +192,12 @@ def replace_with_null(texts: pa.Array, words: pa.Array) -> pa.Array:
 def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
     separator = "" if column.decimal in (None, UNCLEAR) else column.decimal
     pattern = (_FLOATS if dtype == "float" else _INTS)[separator]
-    numbers = pc.replace_substring(tidy(texts), "\u2212", "-")
+    numbers = pc.replace_substring(clean_strings(texts), "\u2212", "-")
     numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
     allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{pattern}))$")
     if column.decimal == UNCLEAR:
         allowed = pc.and_(allowed, pc.invert(_matches(numbers, _AMBIGUOUS)))
-    _check(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
+    _check_values(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
     groups = f"{_GAP}|\\." if separator == "," else f"{_GAP}|,"
     numbers = pc.replace_substring_regex(numbers, groups, "")
     if separator == ",":
@@ -205,7 +207,7 @@ def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataTyp
     try:
         return pc.cast(numbers, kind)
     except pa.ArrowInvalid:
-        bad = column.first_bad(numbers, lambda some: pc.cast(some, kind))
+        bad = column.find_first_invalid(numbers, lambda some: pc.cast(some, kind))
     raise column.bad_value(bad, texts[bad].as_py(), f"is not {dtype}", HINTS[dtype])
 
 
@@ -213,7 +215,7 @@ def _matches(texts: pa.Array, pattern: str) -> pa.Array:
     return pc.fill_null(pc.match_substring_regex(texts, pattern), False)
 
 
-def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
+def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
     """Raises BadColumn for the first invalid value, suggesting a format option if possible."""
     bad = pc.index(allowed, False).as_py()
     if bad < 0:
@@ -229,7 +231,9 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
         raise column.unclear(bad, f"{text!r} can be read in two ways", hint)
     if candidates:
         reason = (
-            f", as the decimal separator is {column.decimal!r}" if column.decimal in _WHOLE else ""
+            f", as the decimal separator is {column.decimal!r}"
+            if column.decimal in _GROUPED_INTEGER
+            else ""
         )
         raise column.bad_value(
             bad, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"

@@ -143,9 +143,9 @@ def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
 def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
     """Generates a ``schema=`` snippet. Columns of unknown type are commented out."""
     lines = [
-        f'    "{_name(column)}": {python_type(column.type)},'
+        f'    "{_schema_name(column)}": {python_type(column.type)},'
         if column.type
-        else f'    # "{_name(column)}": …  {column.why}'
+        else f'    # "{_schema_name(column)}": …  {column.why}'
         for column in columns
     ]
     return "\n".join(["schema={", *lines, "}"])
@@ -153,7 +153,7 @@ def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
 
 def suggested_rules(columns: Sequence[PreviewColumn]) -> str:
     """Generates an ``expect=`` snippet, or "" if there are no rules to suggest."""
-    rules = {_name(column): column.rule for column in columns if column.rule}
+    rules = {_schema_name(column): column.rule for column in columns if column.rule}
     lines = [f'    "{name}": f.col("{name}"){rule},' for name, rule in rules.items()]
     return "\n".join(["expect={", *lines, "}"]) if lines else ""
 
@@ -165,6 +165,6 @@ def python_type(dtype: DType) -> str:
     return repr(dtype) if "<" in dtype else {"time": "datetime"}.get(dtype, dtype)
 
 
-def _name(column: PreviewColumn) -> str:
+def _schema_name(column: PreviewColumn) -> str:
     """Returns the column name to use in a schema, such as order_id for ``Order ID``."""
     return column.name if _NAME.fullmatch(column.name) else normalize_name(column.name)

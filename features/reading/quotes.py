@@ -13,7 +13,7 @@ from tondo.features.reading.files import DataFile
 from tondo.features.reading.layout import Layout
 
 _BLOCK_BYTES = 1 << 18
-_BYTES = "latin-1"
+_RAW_ENCODING = "latin-1"
 """Maps each byte to one character, so that columns that are not read need no valid encoding."""
 _BREAKS = re.compile(r"[\r\n]+")
 _HINT = 'If the quote is part of the value, double it and quote the whole value: """big"" box".'
@@ -21,10 +21,10 @@ _HINT = 'If the quote is part of the value, double it and quote the whole value:
 
 def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ...]:
     """Returns warnings about suspicious quotes. Raises BadInput if a quote swallows rows."""
-    scanner = _Scanner(file.name, layout)
+    scanner = _QuoteScanner(file.name, layout)
     with open_text(file, encoding) as stream:
-        text = io.TextIOWrapper(io.BufferedReader(stream), _BYTES, newline="")
-        scanner.scan(text.readline().removeprefix(codecs.BOM_UTF8.decode(_BYTES)))
+        text = io.TextIOWrapper(io.BufferedReader(stream), _RAW_ENCODING, newline="")
+        scanner.scan(text.readline().removeprefix(codecs.BOM_UTF8.decode(_RAW_ENCODING)))
         while block := text.read(_BLOCK_BYTES):
             scanner.scan(block + text.readline())
     return scanner.finish()
@@ -39,7 +39,7 @@ class _QuotedValue:
     separators: int = 0
 
 
-class _Scanner:
+class _QuoteScanner:
     """Tracks quoting state across blocks of complete lines."""
 
     def __init__(self, name: str, layout: Layout) -> None:

@@ -51,7 +51,7 @@ _NUMERIC = re.compile(rf"(\d{{1,4}})([-/.])(\d{{1,2}})\2(\d{{4}}|\d{{1,2}}){_RES
 _EAST_ASIAN = re.compile(r"^(\d{4})[年년] ?(\d\d?)[月월] ?(\d\d?)[日일] ?")
 _MONTH_ONLY = re.compile(r"((?:19|20)\d\d)-(\d\d)")
 _MONTH_AND_SHORT_YEAR = re.compile(rf"{_MONTH}[-/ ']+(?P<year>\d\d)")
-_CLOCK_CHANGES = tuple(
+_TIME_REWRITES = tuple(
     (re.compile(form), plain)
     for form, plain in (
         (r"^(?:[ ,]+(?:at |um |- )?|[:t])| uhr$| \([^()]*\)$", " "),
@@ -129,6 +129,6 @@ def _expand_year(digits: str) -> str:
 
 def _normalize_clock(rest: str | None) -> str:
     text = rest or ""
-    for pattern, replacement in _CLOCK_CHANGES:
+    for pattern, replacement in _TIME_REWRITES:
         text = pattern.sub(replacement, text)
     return text.rstrip().upper()

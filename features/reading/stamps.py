@@ -49,7 +49,7 @@ class _CompactFormat:
         return seconds * 10**6 + micros, is_valid
 
 
-_FORMS = (
+_FORMATS = (
     _CompactFormat("YYYYMMDDhh", "s"),
     _CompactFormat(
         "YYMMDDhhmm", "s", first_year=2020
@@ -62,10 +62,10 @@ _FORMS = (
 )
 
 
-def are_stamps(numbers: pa.Array) -> pa.Array:
+def compact_time_mask(numbers: pa.Array) -> pa.Array:
     """Returns a mask of the numbers that match the dominant compact timestamp format."""
     integers = _to_integers(numbers)
-    forms = _likely_forms(integers)
+    forms = _likely_formats(integers)
     return pa.array(forms[0].read(integers)[1] if forms else np.zeros(len(integers), np.bool_))
 
 
@@ -75,7 +75,7 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
     Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
     """
     integers = _to_integers(numbers)
-    if not (forms := _likely_forms(integers)):
+    if not (forms := _likely_formats(integers)):
         return None
     form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
     micros, is_valid = form.read(integers)
@@ -115,14 +115,14 @@ def _to_integers(numbers: pa.Array) -> Integers:
     return np.asarray(values, np.int64)
 
 
-def _likely_forms(numbers: Integers) -> list[_CompactFormat]:
+def _likely_formats(numbers: Integers) -> list[_CompactFormat]:
     """Returns the formats that fit most numbers, so that one typo cannot change the result."""
     sample = numbers[numbers != 0]
     sample = np.unique(sample[:: len(sample) // 1_000 + 1])
     if not len(sample):
         return []
     digits = len(str(sample[len(sample) // 2]))
-    counts = {form: form.read(sample)[1].sum() for form in _FORMS if len(form.name) == digits}
+    counts = {form: form.read(sample)[1].sum() for form in _FORMATS if len(form.name) == digits}
     best_count = max(counts.values(), default=0)
     if best_count <= len(sample) / 2:
         return []

@@ -121,7 +121,7 @@ def cast_piece(
         )
         if name in names:
             arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
-            _compare_with_folder(column, arrays[name], folders.get(name), dtype)
+            _check_partition_value(column, arrays[name], folders.get(name), dtype)
         elif folders.get(name) is not None:
             arrays[name] = _constant_column(column, folders[name], dtype, piece.rows)
         else:
@@ -129,7 +129,9 @@ def cast_piece(
     return pa.table(arrays)
 
 
-def _compare_with_folder(column: Column, values: pa.Array, text: str | None, dtype: DType) -> None:
+def _check_partition_value(
+    column: Column, values: pa.Array, text: str | None, dtype: DType
+) -> None:
     """Records a warning for rows that differ from the file's partition value."""
     # A folder may well name only the day of the times in it.
     if text is None or dtype not in ("str", "int", "bool"):
@@ -174,7 +176,7 @@ class WholeFiles:
     ) -> WholeFiles:
         """Opens the files, and infers the types of text columns."""
         readers = [open_file(file, format, needed) for file in files]
-        schemas = [_schema(reader, needed, format) for reader in readers]
+        schemas = [_resolve_schema(reader, needed, format) for reader in readers]
         names = {name for schema in schemas for name in schema.names}
         folders = []  # columns that are only in folder names
         for name in dict.fromkeys(name for file in files for name in file.folders):
@@ -194,7 +196,7 @@ class WholeFiles:
     def tables(self) -> Iterator[pa.Table]:
         """Yields the rows of all files in order, in batches."""
         for reader in self.files:
-            names = _names(reader, self.needed)
+            names = _map_column_names(reader, self.needed)
             for piece in read_pieces(reader, list(names.values())):
                 self.remarks.sentences += piece.remarks
                 columns = [self._column(reader.file, piece, names, field) for field in self.schema]
@@ -217,7 +219,7 @@ class WholeFiles:
             values = _cast(column, piece.columns[names[field.name]], field, self.needed)
             if field.name in self.needed and values.type == to_arrow(self.needed[field.name]):
                 text = file.folders.get(field.name)
-                _compare_with_folder(column, values, text, self.needed[field.name])
+                _check_partition_value(column, values, text, self.needed[field.name])
             return values
         if file.folders.get(field.name) is None:
             return pa.nulls(piece.rows, field.type)
@@ -225,7 +227,7 @@ class WholeFiles:
         return pa.repeat(_cast(column, texts, field, self.needed)[0], piece.rows)
 
 
-def _names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
+def _map_column_names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
     """Maps output column names to file column names.
 
     Raises BadInput if two columns have the same name.
@@ -239,9 +241,9 @@ def _names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
     return {renamed.get(name, name): name for name in [*names, *parts]}
 
 
-def _schema(reader: FileReader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
+def _resolve_schema(reader: FileReader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
     """Returns a file's schema from its declared, native or inferred column types."""
-    names = _names(reader, needed)
+    names = _map_column_names(reader, needed)
     if (schema := reader.schema) is not None:
         types = {name: schema.field(header).type for name, header in names.items()}
         return pa.schema([(name, _resolve_type(types[name], needed.get(name))) for name in names])

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
-from tondo.features.reading.numbers import HINTS, strict_cast, tidy
+from tondo.features.reading.numbers import HINTS, clean_strings, strict_cast
 from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, normalize_date
 from tondo.features.reading.stamps import parse_compact_times
 from tondo.features.reading.utc_offsets import check_utc_offsets
@@ -32,7 +32,7 @@ _ZONE_HINT = (
 )
 _ORDER_HINT = "Specify the date order with --dates day-first or --dates month-first."
 _CALENDAR_HINT = "Leave unknown times empty. For Unix timestamps, set the unit with --times."
-_SHORT_HINT = "Specify the date order with --dates day-first, month-first or year-first."
+_SHORT_YEAR_HINT = "Specify the date order with --dates day-first, month-first or year-first."
 _UNIT_HINT = (
     "Set the unit with --times s, ms, us or ns. For a spreadsheet's day numbers, use --dates "
     "serial."
@@ -53,7 +53,7 @@ _FAR_FUTURE = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local ti
 _FIRST, _LAST = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
 _MAX_MICROS = (1 << 63) - 1
-_BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
+_ISO_BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
 """A pattern and replacement that convert ISO 8601 basic format to extended format."""
 _COMPACT_PATTERNS = (
     (r"^(\d{4})(\d\d)(\d\d)$", r"\1-\2-\3"),
@@ -69,13 +69,13 @@ def times_from_text(column: Column, texts: pa.Array) -> pa.Array:
     check_utc_offsets(column, texts)
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
-    plain = tidy(texts)
+    plain = clean_strings(texts)
     if pc.all(pc.match_substring_regex(plain, r"^-?\d{1,18}$")).as_py():
         return times_from_numbers(column, pc.cast(plain, pa.int64()))
     numbers = pc.replace_substring(plain, ",", ".") if column.decimal == "," else plain
     if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
         return times_from_numbers(column, pc.cast(numbers, pa.float64()))
-    return _parse_by_parts(column, texts, pc.replace_substring_regex(plain, *_BASIC))
+    return _parse_by_parts(column, texts, pc.replace_substring_regex(plain, *_ISO_BASIC))
 
 
 def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
@@ -130,7 +130,7 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     dates = [date_of_digits(number, order) for number in distinct.dictionary.to_pylist()]
     texts = pa.array(dates, pa.string()).take(distinct.indices)
     if (local := strict_cast(texts, LOCAL)) is None:
-        bad = column.first_bad(texts, lambda some: pc.cast(some, LOCAL))
+        bad = column.find_first_invalid(texts, lambda some: pc.cast(some, LOCAL))
         hint = f"Check --dates {order}, or format dates as 2025-01-31."
         raise column.bad_value(bad, numbers[bad].as_py(), "is not a date", hint)
     if order != MONTHS:
@@ -242,10 +242,10 @@ def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
 
 def _parse_by_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
     """Parses the normalized strings in ``plain``. The original ``texts`` are used in errors."""
-    parts = _parts(plain, column.format.dates)
+    parts = _extract_parts(plain, column.format.dates)
     if parts["year"].null_count > plain.null_count:
         plain = _normalize_dates(column, plain, parts["year"].is_null())
-        parts = _parts(plain, column.format.dates)
+        parts = _extract_parts(plain, column.format.dates)
     local, zones = _build_local_times(column, texts, plain, parts), parts["zone"]
     aware = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
     naive = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
@@ -272,7 +272,7 @@ def _normalize_dates(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa
     return replace_values(texts, spellings)
 
 
-def _parts(texts: pa.Array, dates: str | None) -> Parts:
+def _extract_parts(texts: pa.Array, dates: str | None) -> Parts:
     """Extracts the year, month, day and other fields. Non-matching strings yield nulls."""
     parts = pc.extract_regex(texts, _FORMS[None])
     by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
@@ -290,23 +290,23 @@ def _build_local_times(column: Column, texts: pa.Array, plain: pa.Array, parts: 
 
     micros = pc.utf8_slice_codeunits(pc.utf8_rpad(parts["part"], 6, "0"), 0, 6)
     day = join_padded("-", parts["year"], parts["month"], parts["day"])
-    clock = join_padded(":", _hours(parts), parts["minute"], parts["second"])
+    clock = join_padded(":", _to_24_hour(parts), parts["minute"], parts["second"])
     iso_strings = join_padded("T", day, join_padded(".", clock, micros))
     bad = pc.index(pc.and_(iso_strings.is_null(), plain.is_valid()), True).as_py()
     if bad < 0:
         try:
             return pc.cast(iso_strings, LOCAL)
         except pa.ArrowInvalid:
-            bad = column.first_bad(iso_strings, lambda some: pc.cast(some, LOCAL))
+            bad = column.find_first_invalid(iso_strings, lambda some: pc.cast(some, LOCAL))
     text = texts[bad].as_py()
     if column.format.dates is None and (match := _YEAR_LAST.fullmatch(plain[bad].as_py())):
         if len(match["year"]) == 2:
-            raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_HINT)
+            raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_YEAR_HINT)
         raise column.unclear(bad, f"{text!r} can be read in two ways", _ORDER_HINT)
     raise column.bad_value(bad, text, "is not time", HINTS["time"])
 
 
-def _hours(parts: Parts) -> pa.Array:
+def _to_24_hour(parts: Parts) -> pa.Array:
     """Converts the hour field to 24-hour format."""
     half = pc.utf8_lower(parts["half"])
     if not pc.any(pc.not_equal(half, "")).as_py():
@@ -321,11 +321,13 @@ def _hours(parts: Parts) -> pa.Array:
 def _subtract_offsets(local: pa.Array, zones: pa.Array) -> pa.Array:
     """Subtracts the UTC offset from local times; null without a time zone."""
     names = zones.dictionary_encode()
-    offsets = pa.array([_offset(zone.as_py()) for zone in names.dictionary], pa.duration("us"))
+    offsets = pa.array(
+        [_parse_offset(zone.as_py()) for zone in names.dictionary], pa.duration("us")
+    )
     return pc.subtract(local, offsets.take(names.indices))
 
 
-def _offset(zone: str) -> int:
+def _parse_offset(zone: str) -> int:
     """Parses a UTC offset such as +05:30, +0530, +05, Z, UTC or GMT into microseconds."""
     if zone[0] not in "+-":
         return 0

@@ -30,11 +30,15 @@ def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
     """Returns a warning if some rows in a batch look like totals."""
     if piece.rows <= _MIN_TERMS or len(piece.columns) < 2:
         return ()
-    columns = [_array(values) for values in piece.columns.values()]
+    columns = [_to_array(values) for values in piece.columns.values()]
     numbers = [column for column in columns if kind_of(column.type) in _NUMBERS]
     if not numbers:
         return ()
-    rows = _sum_rows(columns, numbers) or _subtotals(columns, numbers) or _margin_row(columns)
+    rows = (
+        _find_total_rows(columns, numbers)
+        or _subtotals(columns, numbers)
+        or _find_margin_row(columns)
+    )
     if not rows:
         return ()
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
@@ -43,7 +47,7 @@ def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
     return tuple(describe_extra_rows(file, extra))
 
 
-def _array(values: Any) -> pa.Array:
+def _to_array(values: Any) -> pa.Array:
     """Converts Arrow or JSON values to an array, using the plain string type for all text."""
     if isinstance(values, list):
         try:
@@ -57,9 +61,9 @@ def _array(values: Any) -> pa.Array:
     return values.cast(pa.string()) if is_small_text else values
 
 
-def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
+def _find_total_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
     """Returns the grand total row, which has the most missing keys, then its subtotal rows."""
-    gaps = [gap for gap in map(_gaps, columns) if gap.any()]
+    gaps = [gap for gap in map(_missing_key_mask, columns) if gap.any()]
     if not gaps:
         return []
     counts = np.sum(gaps, axis=0)
@@ -76,14 +80,14 @@ def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[
 
 def _subtotals(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
     texts = [column for column in columns if column.type == pa.string()]
-    return [*subtotal_rows(texts, lambda: map(_floats, numbers))]
+    return [*subtotal_rows(texts, lambda: map(_to_floats, numbers))]
 
 
-def _floats(column: pa.Array) -> npt.NDArray[np.float64]:
+def _to_floats(column: pa.Array) -> npt.NDArray[np.float64]:
     return np.asarray(column.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False))
 
 
-def _gaps(column: pa.Array) -> Mask:
+def _missing_key_mask(column: pa.Array) -> Mask:
     """Returns a mask of the values that are missing or are a label such as Total."""
     gaps = column.is_null(nan_is_null=True)
     if column.type == pa.string():
@@ -92,7 +96,7 @@ def _gaps(column: pa.Array) -> Mask:
 
 
 def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
-    numbers = _floats(column)
+    numbers = _to_floats(column)
     terms = numbers[is_term & np.isfinite(numbers) & (numbers != 0)]
     if len(terms) < _MIN_TERMS or not abs(numbers[row]) > np.abs(terms).max():
         return False
@@ -100,7 +104,7 @@ def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
         return math.isclose(numbers[row], terms.sum(), rel_tol=1e-6)
 
 
-def _margin_row(columns: Sequence[pa.Array]) -> list[int]:
+def _find_margin_row(columns: Sequence[pa.Array]) -> list[int]:
     """Returns the last row's index if it looks like a pivot table margin, else [].
 
     Only the label is checked. Margins are means by default, and cannot be recomputed from the other

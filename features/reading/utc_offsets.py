@@ -9,8 +9,8 @@ from tondo.features.reading.column import Column
 
 _DATE = r"\d[-/.]\d{1,2}[-/.]\d{1,4}"
 _CLOCK = r"\d:\d\d(?:[.,]\d+)?(?: ?[aApP][mM])?"
-_BEYOND_ALL_ZONES = r"-(?:1[3-9]|[2-9]\d)(?::?\d\d)?|-12:?(?:0[1-9]|[1-5]\d)|[-+]\d\d:?[6-9]\d"
-_IMPOSSIBLE = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_BEYOND_ALL_ZONES})"
+_INVALID_OFFSET = r"-(?:1[3-9]|[2-9]\d)(?::?\d\d)?|-12:?(?:0[1-9]|[1-5]\d)|[-+]\d\d:?[6-9]\d"
+_IMPOSSIBLE = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_INVALID_OFFSET})"
 _RANGE = r" (?P<start>\d{1,2}:\d\d) ?-(?P<end>\d\d:\d\d)"
 _DATE_AND_NUMBER = rf"{_DATE} ?-\d\d(?::?\d\d)?"
 _HINT = "If it is a range, keep only its start or its end, as in 2025-07-01 17:00."

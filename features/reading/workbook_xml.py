@@ -10,7 +10,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 from zipfile import BadZipFile, ZipFile
 
-_MAIN = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
+_MAIN_NS = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
 _LINK = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
 _XML_SUFFIXES = (".xlsx", ".xlsm")
 _CORRUPTION_ERRORS = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
@@ -50,7 +50,7 @@ def apply_mask(digits: str, mask: Mask) -> str:
     return template.format(digits[:first], *digits[first:])
 
 
-def _mask(code: str) -> Mask | None:
+def _parse_mask(code: str) -> Mask | None:
     """Parses a code format such as 00000 or "C-"0000. Returns None for other number formats."""
     positive = code.partition(";")[0]
     tokens = _TOKEN.findall(positive)
@@ -70,27 +70,27 @@ def _literal(token: str) -> str:
 def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
     styles = ElementTree.fromstring(book.read("xl/styles.xml"))
     codes = {
-        element.get("numFmtId"): _mask(element.get("formatCode", ""))
-        for element in styles.iterfind(f"{_MAIN}numFmts/{_MAIN}numFmt")
+        element.get("numFmtId"): _parse_mask(element.get("formatCode", ""))
+        for element in styles.iterfind(f"{_MAIN_NS}numFmts/{_MAIN_NS}numFmt")
     }
-    formats = enumerate(styles.iterfind(f"{_MAIN}cellXfs/{_MAIN}xf"))
+    formats = enumerate(styles.iterfind(f"{_MAIN_NS}cellXfs/{_MAIN_NS}xf"))
     masks = ((number, codes.get(element.get("numFmtId"))) for number, element in formats)
     return {number: mask for number, mask in masks if mask}
 
 
 def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
     """Yields (row, column, style index) for each styled numeric cell."""
-    for cell in _cells(book, sheet):
+    for cell in _iter_cells(book, sheet):
         if cell.get("t", "n") == "n" and cell.get("s"):
             yield *_position(cell), int(cell.get("s", ""))
 
 
-def _cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
+def _iter_cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
     with book.open(_sheet_path(book, sheet)) as part:
         for _, element in ElementTree.iterparse(part):
-            if element.tag == f"{_MAIN}c":
+            if element.tag == f"{_MAIN_NS}c":
                 yield element
-            elif element.tag == f"{_MAIN}row":
+            elif element.tag == f"{_MAIN_NS}row":
                 element.clear()
 
 
@@ -106,7 +106,7 @@ def _position(cell: ElementTree.Element) -> tuple[int, int]:
 
 def _sheet_path(book: ZipFile, sheet: str) -> str:
     """Returns the path of a sheet's XML file within the archive."""
-    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN}sheet")
+    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN_NS}sheet")
     link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
     links = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
     target = next((each.get("Target", "") for each in links if each.get("Id") == link), "")
@@ -153,8 +153,8 @@ def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
     lost: list[LostCell] = []
     zeros: list[LostCell] = []
     has_results = False
-    for cell in _cells(book, sheet):
-        value, is_formula = cell.findtext(f"{_MAIN}v"), cell.find(f"{_MAIN}f") is not None
+    for cell in _iter_cells(book, sheet):
+        value, is_formula = cell.findtext(f"{_MAIN_NS}v"), cell.find(f"{_MAIN_NS}f") is not None
         kind = cell.get("t", "n")
         if kind == "e":
             lost.append(LostCell(cell.get("r", ""), *_position(cell), value or "an error"))
@@ -164,6 +164,6 @@ def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
         elif is_formula:
             has_results = True
     # XlsxWriter stores 0 for every formula, and asks Excel to calculate them on opening.
-    settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find(f"{_MAIN}calcPr")
+    settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find(f"{_MAIN_NS}calcPr")
     is_deferred = settings is not None and settings.get("fullCalcOnLoad") in ("1", "true")
     return lost + zeros if is_deferred and not has_results else lost

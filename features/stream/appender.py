@@ -17,7 +17,7 @@ from tondo.features.errors import Conflict, DamagedData
 from tondo.features.stream import segment
 from tondo.features.stream.log import NEVER
 from tondo.features.stream.rows import PackedRow
-from tondo.features.stream.segment import HEAD_BYTES, SegmentPosition
+from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition
 from tondo.features.system.files import storage, sync_folder, write_file
 
 
@@ -47,16 +47,16 @@ class Appender:
         Raises Unavailable on a storage failure, leaving the file unchanged.
         """
         with storage(self._path):
-            self._clean()
-            if self._end.position >= self._segment_bytes and self._end.position > HEAD_BYTES:
-                self._roll()
+            self._discard_partial_append()
+            if self._end.position >= self._segment_bytes and self._end.position > HEADER_BYTES:
+                self._roll_segment()
             data, end = segment.encode_records(rows, self._end, max(now, self._end.before))
             self._dirty = True
             try:
                 self._write(data, end)
             except OSError:
                 with suppress(OSError):  # the next append retries the cleanup
-                    self._clean()
+                    self._discard_partial_append()
                 raise
             self._dirty = False
             self._end = end
@@ -73,7 +73,7 @@ class Appender:
         os.fsync(fd)
         _write_all(fd, segment.encode_mark(end, segment.first_offset(self._path)), 0)
 
-    def _clean(self) -> None:
+    def _discard_partial_append(self) -> None:
         """Truncates any partial data left by a failed append."""
         if self._dirty:
             fd = self._file.fileno()
@@ -81,13 +81,13 @@ class Appender:
             os.ftruncate(fd, self._end.position)
             self._dirty = False
 
-    def _roll(self) -> None:
+    def _roll_segment(self) -> None:
         os.fsync(self._file.fileno())  # the final mark must be on disk before the next segment
-        path = _new_segment(self._folder, self._end.offset, self._end.before)
+        path = _create_segment(self._folder, self._end.offset, self._end.before)
         file = path.open("r+b", buffering=0)
         self._file.close()
         self._path, self._file = path, file
-        self._end = self._end._replace(position=HEAD_BYTES)
+        self._end = self._end._replace(position=HEADER_BYTES)
 
 
 def prepare_partition(folder: Path) -> None:
@@ -140,7 +140,7 @@ def _repair_last_segment(folder: Path) -> Path:
     """Truncates the last segment after its last complete append, and returns its path."""
     paths = segment.segment_paths(folder)
     if not paths:
-        return _new_segment(folder, 0, NEVER)
+        return _create_segment(folder, 0, NEVER)
     with paths[-1].open("r+b", buffering=0) as file:
         _repair(file.fileno(), paths[-1])
     return paths[-1]
@@ -155,13 +155,15 @@ def _repair(fd: int, path: Path) -> None:
         )
     if size == mark.position:
         return
-    end = _end_of_whole_appends(fd, path, mark, size)
+    end = _end_of_complete_appends(fd, path, mark, size)
     os.ftruncate(fd, end.position)
     os.fsync(fd)
     _write_all(fd, segment.encode_mark(end, segment.first_offset(path)), 0)
 
 
-def _end_of_whole_appends(fd: int, path: Path, mark: SegmentPosition, size: int) -> SegmentPosition:
+def _end_of_complete_appends(
+    fd: int, path: Path, mark: SegmentPosition, size: int
+) -> SegmentPosition:
     end = mark
     # An incomplete append after the mark was cut off by a crash and never acknowledged.
     with suppress(DamagedData):
@@ -171,12 +173,12 @@ def _end_of_whole_appends(fd: int, path: Path, mark: SegmentPosition, size: int)
     return end
 
 
-def _new_segment(folder: Path, first_offset: int, last_appended_at: int) -> Path:
+def _create_segment(folder: Path, first_offset: int, last_appended_at: int) -> Path:
     path = segment.segment_path(folder, first_offset)
     mark = segment.encode_mark(
-        SegmentPosition(first_offset, HEAD_BYTES, last_appended_at), first_offset
+        SegmentPosition(first_offset, HEADER_BYTES, last_appended_at), first_offset
     )
-    write_file(path, mark.ljust(HEAD_BYTES, b"\0"))
+    write_file(path, mark.ljust(HEADER_BYTES, b"\0"))
     return path
 
 
@@ -205,7 +207,7 @@ def _erase_from(path: Path, offsets: Collection[int]) -> int:
         first, end = segment.first_offset(path), segment.read_mark(file.fileno(), path)
         if not any(first <= offset < end.offset for offset in offsets):
             return 0
-        start = SegmentPosition(first, HEAD_BYTES, NEVER)
+        start = SegmentPosition(first, HEADER_BYTES, NEVER)
         blanks = [
             segment.erased_record(record)
             for record in segment.records(file.fileno(), path, start, end.position)

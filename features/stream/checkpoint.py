@@ -28,7 +28,7 @@ _NEXT_SPACE = b"next space"
 _META = b"meta:"
 _SHORT, _LONG = b"\0", b"\1"
 # LMDB's keys have at most 511 bytes: 4 for the space, 1 for the kind.
-_SHORT_BYTES = 506
+_MAX_INLINE_KEY_BYTES = 506
 
 DATA = "data.mdb"
 """The file name of the checkpoint's LMDB database."""
@@ -86,7 +86,7 @@ class Checkpoint:
             prefix = txn.get(space.encode(), db=self._spaces)
             if prefix is None:
                 return [None] * len(keys)
-            return [self._value(txn, prefix, key) for key in keys]
+            return [self._read_value(txn, prefix, key) for key in keys]
 
     def scan(self, space: str) -> Iterator[tuple[bytes, bytes]]:
         """Yields a consistent snapshot of a space's keys and values, in arbitrary order."""
@@ -110,7 +110,7 @@ class Checkpoint:
         with self._transaction(write=True) as txn:
             self._check_single_writer(txn)
             for space, cells in changes.items():
-                self._change(txn, self._prefix(txn, space), cells)
+                self._apply_changes(txn, self._ensure_prefix(txn, space), cells)
             for name, value in (meta or {}).items():
                 txn.put(_META + name.encode(), value, db=self._metadata)
             txn.put(_OFFSET, _encode_int(offset), db=self._metadata)
@@ -146,7 +146,7 @@ class Checkpoint:
             spaces = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
             for stored_key, raw in txn.cursor(db=self._cells):
                 space = spaces.get(stored_key[:4])
-                if space is not None and unwanted(space, *_cell(stored_key[4:], raw)):
+                if space is not None and unwanted(space, *_decode_cell(stored_key[4:], raw)):
                     omitted += 1
                 else:
                     copy_txn.put(stored_key, raw, db=copy._cells, append=True)
@@ -184,7 +184,7 @@ class Checkpoint:
                 "Stop this process. A newer process has taken over the partition.",
             )
 
-    def _prefix(self, txn: Any, space: str) -> bytes:
+    def _ensure_prefix(self, txn: Any, space: str) -> bytes:
         """Returns a space's number, assigning one if needed. Numbers are never reused."""
         name = space.encode()
         existing: bytes | None = txn.get(name, db=self._spaces)
@@ -196,24 +196,24 @@ class Checkpoint:
         txn.put(name, prefix, db=self._spaces)
         return prefix
 
-    def _change(self, txn: Any, prefix: bytes, cells: Iterable[_Change]) -> None:
+    def _apply_changes(self, txn: Any, prefix: bytes, cells: Iterable[_Change]) -> None:
         for key, value in cells:
-            stored_key = prefix + _stored_key(key)
+            stored_key = prefix + _encode_key(key)
             if value is None:
                 txn.delete(stored_key, db=self._cells)
             else:
-                txn.put(stored_key, _stored_value(key, value), db=self._cells)
+                txn.put(stored_key, _encode_value(key, value), db=self._cells)
 
-    def _value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
-        stored_key = _stored_key(key)
+    def _read_value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
+        stored_key = _encode_key(key)
         raw = txn.get(prefix + stored_key, db=self._cells)
-        return None if raw is None else _cell(stored_key, raw)[1]
+        return None if raw is None else _decode_cell(stored_key, raw)[1]
 
     def _iter_cells(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         with txn.cursor(db=self._cells) as cursor:
             has_more = cursor.set_range(prefix)
             while has_more and cursor.key().startswith(prefix):
-                yield _cell(cursor.key()[4:], cursor.value())
+                yield _decode_cell(cursor.key()[4:], cursor.value())
                 has_more = cursor.next()
 
     def _clear(self, txn: Any, prefix: bytes) -> None:
@@ -301,17 +301,19 @@ def _contains_any(path: Path, traces: Sequence[bytes]) -> bool:
         return any(data.find(trace) >= 0 for trace in traces)
 
 
-def _stored_key(key: bytes) -> bytes:
+def _encode_key(key: bytes) -> bytes:
     """Encodes a key for LMDB, replacing a long key with its digest."""
-    return _SHORT + key if len(key) <= _SHORT_BYTES else _LONG + hashlib.sha256(key).digest()
+    return (
+        _SHORT + key if len(key) <= _MAX_INLINE_KEY_BYTES else _LONG + hashlib.sha256(key).digest()
+    )
 
 
-def _stored_value(key: bytes, value: bytes) -> bytes:
+def _encode_value(key: bytes, value: bytes) -> bytes:
     """Encodes a value, prefixing the full key if the key is stored as a digest."""
-    return value if len(key) <= _SHORT_BYTES else len(key).to_bytes(4, "big") + key + value
+    return value if len(key) <= _MAX_INLINE_KEY_BYTES else len(key).to_bytes(4, "big") + key + value
 
 
-def _cell(stored_key: bytes, stored_value: bytes) -> tuple[bytes, bytes]:
+def _decode_cell(stored_key: bytes, stored_value: bytes) -> tuple[bytes, bytes]:
     if stored_key.startswith(_SHORT):
         return stored_key[1:], stored_value
     end = 4 + int.from_bytes(stored_value[:4], "big")

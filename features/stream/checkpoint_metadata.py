@@ -20,7 +20,7 @@ from tondo.features.values.dtypes import DType
 QUARANTINE, SKIPPED_SPACE = "quarantine", "left out"
 _COUNTS, _GENERATIONS, _LANDED = "counts", "generations", "landed"
 _COLUMNS, _FORMAT = "columns", "format"
-_BYTES = 8
+_OFFSET_BYTES = 8
 
 
 @dataclass(slots=True)
@@ -111,7 +111,9 @@ def load_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
 
 def quarantine_changes(reasons: Mapping[int, str]) -> list[tuple[bytes, bytes]]:
     """Encodes quarantined events for the checkpoint."""
-    return [(offset.to_bytes(_BYTES, "big"), text.encode()) for offset, text in reasons.items()]
+    return [
+        (offset.to_bytes(_OFFSET_BYTES, "big"), text.encode()) for offset, text in reasons.items()
+    ]
 
 
 def load_skipped_offsets(checkpoint: Checkpoint, view: str) -> frozenset[int]:

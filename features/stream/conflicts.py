@@ -35,7 +35,7 @@ class ConflictFinder:
         self, source: Source, partition: int, log: EventLog, lake: Lake, classify: EventClassifier
     ) -> None:
         self._source, self._partition = source, partition
-        self._log, self._lake, self._screen = log, lake, classify
+        self._log, self._lake, self._classify = log, lake, classify
         # The log sets available_at, so it differs even in an exact repeat.
         self._columns = [name for name in source.given_columns if name != source.available_at]
 
@@ -50,20 +50,20 @@ class ConflictFinder:
         rows, offsets = np.array([*block.originals.items()], np.int64).T
         duplicates = self._digests(block.events.take(pa.array(rows)))
         differs = np.zeros(len(rows), dtype=bool)
-        for originals in self._originals(block, np.unique(offsets).tolist()):
+        for originals in self._load_originals(block, np.unique(offsets).tolist()):
             indices = pc.index_in(pa.array(offsets), originals.column(OFFSET).combine_chunks())
             has_original = indices.is_valid().to_numpy(zero_copy_only=False)
             digests = self._digests(originals.take(indices.drop_null()))
             differs[has_original] = (digests != duplicates[:, has_original]).any(axis=0)
         return dict.fromkeys(rows[differs].tolist(), conflict_reason(self._source))
 
-    def _originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
+    def _load_originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
         """Yields tables containing the events at these sorted offsets, if they still exist."""
         yield block.events
         start = block.events.column(OFFSET)[0].as_py()
         missing = [offset for offset in offsets if offset < start]
-        readers = [self._from_log, self._from_lake]
-        if len(_batches(missing)) > _MOST_READS:
+        readers = [self._read_from_log, self._read_from_lake]
+        if len(_batch_offsets(missing)) > _MOST_READS:
             readers.reverse()
         for read in readers:
             tables = list(read(missing)) if missing else []
@@ -72,19 +72,19 @@ class ConflictFinder:
                 yield events
                 missing = np.setdiff1d(missing, events.column(OFFSET).to_numpy()).tolist()
 
-    def _from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
         first_offset = first_retained_offset(self._log, self._partition)
-        for batch in _batches([offset for offset in offsets if offset >= first_offset]):
+        for batch in _batch_offsets([offset for offset in offsets if offset >= first_offset]):
             try:
                 events = self._log.read(self._partition, batch[0], batch[-1] - batch[0] + 1)
             except (NotFound, DamagedData):
                 continue  # the lake has its own copy, and an old event must not block new ones
             batch_offsets = set(batch)
             if events := [event for event in events if event.offset in batch_offsets]:
-                originals = self._screen(events)
+                originals = self._classify(events)
                 yield originals.events.filter(pa.array(originals.outcomes == ACCEPTED))
 
-    def _from_lake(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_from_lake(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
         if self._source.table not in self._lake.tables():
             return
         table = source_table(self._source)
@@ -102,7 +102,7 @@ class ConflictFinder:
         return row_digests([*typed_columns(events, self._source, self._columns).values()])
 
 
-def _batches(offsets: Sequence[int]) -> list[list[int]]:
+def _batch_offsets(offsets: Sequence[int]) -> list[list[int]]:
     """Splits sorted offsets into batches that can each be fetched in one log read."""
     batches: list[list[int]] = []
     for offset in offsets:

@@ -103,23 +103,23 @@ class _Partition:
         self._folder = folder
         self._segment_bytes = segment_bytes
         self._segments: list[Segment] = []
-        self._reading = threading.Lock()
+        self._read_lock = threading.Lock()
         self._appender: Appender | None = None
-        self._appending = threading.RLock()
+        self._append_lock = threading.RLock()
 
     def append(self, rows: Sequence[PackedRow], clock: Clock) -> int:
-        with self._appending:
+        with self._append_lock:
             if self._appender is None:
                 self._appender = Appender(self._folder, self._segment_bytes)
             return self._appender.append(rows, clock.now())
 
     def erase(self, offsets: Collection[int]) -> int:
-        with self._appending:
+        with self._append_lock:
             self.close()  # the appender writes to a file that may be replaced
             return erase_events(self._folder, frozenset(offsets))
 
     def read(self, offset: int, limit: int) -> list[Event]:
-        with self._reading:
+        with self._read_lock:
             segments = self._load_segments()
             index = bisect_right(segments, offset, key=lambda segment: segment.first) - 1
             if index < 0:
@@ -134,18 +134,18 @@ class _Partition:
             return events
 
     def end(self) -> int:
-        with self._reading:
+        with self._read_lock:
             return self._end_position().offset
 
     def offset_at(self, appended_at: int) -> int:
-        with self._reading:
+        with self._read_lock:
             end = self._end_position()
             segments = [segment for segment in self._segments if segment.path.exists()]
             index = bisect_left(segments, appended_at, key=lambda segment: segment.end().before)
             return segments[index].offset_at(appended_at) if index < len(segments) else end.offset
 
     def close(self) -> None:
-        with self._appending:
+        with self._append_lock:
             if self._appender is not None:
                 self._appender.close()
             self._appender = None

@@ -16,7 +16,7 @@ from tondo.features.stream.generation import JoinPosition
 from tondo.features.stream.ids import SeenIds, TailIds, id_digests
 from tondo.features.stream.landing import BLOCK
 from tondo.features.stream.log import EventLog, first_retained_offset
-from tondo.features.stream.replay import removed_blocks
+from tondo.features.stream.replay import read_expired_blocks
 from tondo.features.stream.screen import Block, EventClassifier
 
 _log = logging.getLogger("tondo.stream")
@@ -48,7 +48,7 @@ class SourceFollower:
         self._algebra, self._tail, self._log, self._lake = algebra, tail, log, lake
         source = algebra.source
         self._tail_ids = TailIds(lake, source, checkpoint.folder)(tail)
-        self._screens = [
+        self._classifiers = [
             EventClassifier(source, partition, tolerance=tolerance, quarantined={})
             for partition in range(source.partitions)
         ]
@@ -57,7 +57,7 @@ class SourceFollower:
             for partition in range(source.partitions if source.id_columns else 0)
         ]
         self.reading = reading
-        self._removed = sorted(self._removed_rows(), key=_available_at, reverse=True)
+        self._expired_rows = sorted(self._read_expired_rows(), key=_available_at, reverse=True)
 
     def rows_before(self, time: int) -> list[EventRow]:
         """Returns the unread rows appended before ``time`` (UTC µs).
@@ -68,11 +68,11 @@ class SourceFollower:
         if time <= through:
             return []
         rows = []
-        while self._removed and _available_at(self._removed[-1]) < time:
-            rows.append(self._removed.pop())
+        while self._expired_rows and _available_at(self._expired_rows[-1]) < time:
+            rows.append(self._expired_rows.pop())
         for partition, offset in enumerate(offsets):
             end = self._log.offset_at(partition, time)
-            for block in self._blocks(partition, offset, end, through):
+            for block in self._read_blocks(partition, offset, end, through):
                 rows += self._accepted_rows(block, partition)
             offsets[partition] = max(offset, end)
         self.reading = JoinPosition(time, self.reading.snapshot, tuple(offsets))
@@ -87,15 +87,15 @@ class SourceFollower:
         for ids in self._ids:
             ids.saved()
 
-    def _removed_rows(self) -> Iterator[EventRow]:
+    def _read_expired_rows(self) -> Iterator[EventRow]:
         """Yields unread rows from the lake that have expired from the log."""
         source, since = self._algebra.source, self.reading.through
         for partition in range(source.partitions):
             first = first_retained_offset(self._log, partition)
-            for block in removed_blocks(self._lake, source, partition, since, first, BLOCK):
+            for block in read_expired_blocks(self._lake, source, partition, since, first, BLOCK):
                 yield from self._accepted_rows(block, partition)
 
-    def _blocks(self, partition: int, offset: int, end: int, through: int) -> Iterator[Block]:
+    def _read_blocks(self, partition: int, offset: int, end: int, through: int) -> Iterator[Block]:
         name = self._algebra.source.name
         while offset < end:
             try:
@@ -104,7 +104,7 @@ class SourceFollower:
                 raise Missed(f"source {name} was not read in time: {error.what}") from None
             if events[0].appended_at < through:
                 raise Missed(f"an event from source {name} became visible too late")
-            yield self._screens[partition](events)
+            yield self._classifiers[partition](events)
             offset = events[-1].offset + 1
 
     def _accepted_rows(self, block: Block, partition: int) -> list[EventRow]:

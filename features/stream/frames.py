@@ -19,7 +19,7 @@ from tondo.features.stream.rows import PackedRow, unpack_row
 
 _CHECKSUM = struct.Struct("<I")
 _BODY = struct.Struct("<qqB")
-_APPEND_BYTES = 16
+_APPEND_ID_BYTES = 16
 _ESCAPED, _FIRST, _LAST, _ERASED = 1, 2, 4, 8
 
 
@@ -77,7 +77,7 @@ def read_frame(frame: bytes, payload: bytes, location: str) -> Frame:
         raise _corruption_error(location)
     offset, appended_at, flags = _BODY.unpack_from(frame, _CHECKSUM.size)
     body = frame[_CHECKSUM.size :]
-    size = _BODY.size + (_APPEND_BYTES if flags & _FIRST else 0)
+    size = _BODY.size + (_APPEND_ID_BYTES if flags & _FIRST else 0)
     if len(body) != size or _CHECKSUM.unpack_from(frame)[0] != crc32(payload, crc32(body)):
         raise _corruption_error(location)
     return Frame(offset, appended_at, *(flags & flag != 0 for flag in (_ESCAPED, _LAST, _ERASED)))

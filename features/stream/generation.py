@@ -66,7 +66,7 @@ class GenerationProgress:
         return cls(**{**data, "version": Version(**data["version"]), "joined": joined})
 
 
-class Joining(Protocol):
+class HeadJoiner(Protocol):
     """The interface for enriching a head's events with other entities' features."""
 
     def __call__(self, events: pa.Table) -> pa.Table:
@@ -102,12 +102,12 @@ class Generation:
         algebra: ViewAlgebra,
         checkpoint: Checkpoint,
         excluded: DigestSet | None = None,
-        joining: Joining | None = None,
+        joining: HeadJoiner | None = None,
     ) -> None:
         self._progress = progress
         self.algebra = algebra
         self.excluded = excluded
-        self._joining = joining
+        self._joiner = joining
         self._states = StateCache(algebra.slots, checkpoint, space_of(progress.version))
 
     @property
@@ -118,14 +118,14 @@ class Generation:
     @property
     def progress(self) -> GenerationProgress:
         """The generation's metadata, for the checkpoint."""
-        if self._joining is None:
+        if self._joiner is None:
             return self._progress
-        return dataclasses.replace(self._progress, joined=self._joining.read())
+        return dataclasses.replace(self._progress, joined=self._joiner.read())
 
     @property
     def spaces(self) -> set[str]:
         """The checkpoint spaces that the generation uses."""
-        return {self._states.space, *(() if self._joining is None else self._joining.spaces())}
+        return {self._states.space, *(() if self._joiner is None else self._joiner.spaces())}
 
     def select(self, block: Block, accepted: pa.Table) -> pa.Table:
         """Filters a block's accepted events for this head and adds the joined columns."""
@@ -134,7 +134,7 @@ class Generation:
         if self.excluded and ids is not None:
             mask &= ~self.excluded.has(ids)
         events = accepted if mask.all() else accepted.filter(pa.array(mask))
-        return events if self._joining is None else self._joining(events)
+        return events if self._joiner is None else self._joiner(events)
 
     def add(self, partials: TileUpdates, events: pa.Table) -> None:
         """Merges the events' partial aggregates into the entity states.
@@ -181,14 +181,14 @@ class Generation:
     def settled(self) -> tuple[list[Cell], Changes]:
         """Returns the store cells and checkpoint changes that a flush must write."""
         cells, states = self._states.settled()
-        joined = {} if self._joining is None else self._joining.changes()
+        joined = {} if self._joiner is None else self._joiner.changes()
         return cells, {self._states.space: states, **joined}
 
     def saved(self) -> None:
         """Marks the flushed states as saved to the checkpoint."""
         self._states.saved()
-        if self._joining is not None:
-            self._joining.saved()
+        if self._joiner is not None:
+            self._joiner.saved()
 
     def _update_newest(self, events: pa.Table) -> None:
         if events.num_rows:

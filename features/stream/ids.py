@@ -22,9 +22,9 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.screen import ACCEPTED, DUPLICATE, Block
 
 SPACE = "ids"
-_BYTES = 8
+_OFFSET_BYTES = 8
 _DIGEST_BYTES = 16
-_DIGEST = f"S{_DIGEST_BYTES}"
+_DIGEST_DTYPE = f"S{_DIGEST_BYTES}"
 
 
 class SeenIds:
@@ -37,7 +37,7 @@ class SeenIds:
     def __init__(self, checkpoint: Checkpoint, space: str = SPACE) -> None:
         self._checkpoint = checkpoint
         self.space = space
-        self._new: dict[bytes, int] = {}
+        self._unsaved: dict[bytes, int] = {}
 
     def judge(self, block: Block, ids: Sequence[bytes | None]) -> Block:
         """Marks accepted events with previously seen ids as duplicates, and records new ids.
@@ -52,7 +52,7 @@ class SeenIds:
         for (row, digest), raw in zip(digests_by_row.items(), saved_offsets, strict=True):
             offset = offsets[row]
             first_offset = (
-                int.from_bytes(raw, "big") if raw else self._new.setdefault(digest, offset)
+                int.from_bytes(raw, "big") if raw else self._unsaved.setdefault(digest, offset)
             )
             if first_offset < offset:
                 outcomes[row], originals[row] = DUPLICATE, first_offset
@@ -62,16 +62,19 @@ class SeenIds:
         """Removes the ids that were recorded for the events of a block."""
         offsets = block.events.column(OFFSET).to_pylist()
         for digest, offset in zip(block.ids or (), offsets, strict=block.ids is not None):
-            if digest is not None and self._new.get(digest) == offset:
-                del self._new[digest]
+            if digest is not None and self._unsaved.get(digest) == offset:
+                del self._unsaved[digest]
 
     def changes(self) -> Iterator[tuple[bytes, bytes]]:
         """Returns the unsaved ids as checkpoint (key, value) pairs."""
-        return ((digest, first.to_bytes(_BYTES, "big")) for digest, first in self._new.items())
+        return (
+            (digest, first.to_bytes(_OFFSET_BYTES, "big"))
+            for digest, first in self._unsaved.items()
+        )
 
     def saved(self) -> None:
         """Clears the in-memory ids after they have been saved to the checkpoint."""
-        self._new.clear()
+        self._unsaved.clear()
 
 
 def id_digests(column: pa.ChunkedArray | pa.Array) -> list[bytes | None]:
@@ -93,13 +96,13 @@ class DigestSet:
     """
 
     def __init__(self, parts: Iterable[Sequence[bytes]], folder: Path | None = None) -> None:
-        self._sorted: npt.NDArray[np.bytes_] = np.empty(0, _DIGEST)
+        self._sorted: npt.NDArray[np.bytes_] = np.empty(0, _DIGEST_DTYPE)
         with tempfile.TemporaryFile(dir=folder) as file:
             for digests in parts:
                 file.write(b"".join(digests))
             file.flush()
             if file.tell():
-                self._sorted = np.memmap(file, _DIGEST, "r+")
+                self._sorted = np.memmap(file, _DIGEST_DTYPE, "r+")
                 self._sorted.sort()
 
     def __len__(self) -> int:
@@ -109,7 +112,7 @@ class DigestSet:
         """Returns a boolean membership mask for the digests. None is never a member."""
         if not len(self):
             return np.zeros(len(digests), dtype=bool)
-        values = np.array([digest or b"" for digest in digests], _DIGEST)
+        values = np.array([digest or b"" for digest in digests], _DIGEST_DTYPE)
         indices = np.searchsorted(self._sorted, values)
         return np.asarray(self._sorted[np.minimum(indices, len(self) - 1)] == values)
 

@@ -97,7 +97,7 @@ def append_files(
                 appended_count += count
                 if progress is not None:
                     progress(f"append {source.stream}", appended_count, max(appended_count, total))
-            _write(folder, replace(attempt, state="done"))
+            _save_attempt(folder, replace(attempt, state="done"))
     processed_files = {rows.file for rows, _ in pending.values()}
     skipped = tuple(str(rows.file.path) for rows in files if rows.file not in processed_files)
     return AppendResult(appended_count, skipped, warnings)
@@ -152,7 +152,7 @@ def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttemp
         _count_appended(log, partition, attempt) for partition in range(log.partitions)
     ]
     row_counts = [0] * log.partitions
-    for rows in _batches(file):
+    for rows in _iter_batches(file):
         for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
             tagged_rows = [
                 row | {ORIGIN: f"{attempt.origin}{number}"}
@@ -164,7 +164,7 @@ def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttemp
         yield rows.num_rows
 
 
-def _batches(file: TypedRows) -> Iterator[pa.Table]:
+def _iter_batches(file: TypedRows) -> Iterator[pa.Table]:
     for rows in file.tables():
         for start in range(0, rows.num_rows, _ROWS):
             yield rows.slice(start, _ROWS)
@@ -197,11 +197,11 @@ def _start_attempt(folder: Path, log: EventLog, last: _FileAttempt) -> _FileAtte
         return last
     starts = tuple(log.end(partition) for partition in range(log.partitions))
     attempt = _FileAttempt(last.digest, last.number + 1, starts, "begun")
-    _write(folder, attempt)
+    _save_attempt(folder, attempt)
     return attempt
 
 
-def _write(folder: Path, attempt: _FileAttempt) -> None:
+def _save_attempt(folder: Path, attempt: _FileAttempt) -> None:
     path = _attempt_path(folder, attempt.digest)
     data = {"number": attempt.number, "starts": attempt.starts, "state": attempt.state}
     with storage(path):

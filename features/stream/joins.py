@@ -38,12 +38,12 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
 OpenLog = Callable[[Source], EventLog]
-_CELLS = 10_000
+_BATCH_CELLS = 10_000
 _HEADS = (Head(),)
-_IDS = "/ids"
+_IDS_SUFFIX = "/ids"
 
 
-class Joins:
+class JoinManager:
     """Manages the joined views for a partition's heads. ``tolerance`` is in µs."""
 
     def __init__(
@@ -55,25 +55,27 @@ class Joins:
 
     def begin(self, algebra: ViewAlgebra, head: Version) -> JoinPositions:
         """Writes the joined views' tails for a new head, and returns the initial read positions."""
-        return {plan.role: self._write_tail(plan, head) for plan in _views(algebra)}
+        return {plan.role: self._write_tail(plan, head) for plan in _joined_view_plans(algebra)}
 
     def of(self, algebra: ViewAlgebra, head: Version, read: JoinPositions) -> EventJoiner | None:
         """Returns a joiner that resumes at the positions in ``read``, or None without joins.
 
         Raises NotFound if the lake no longer has a tail's snapshot.
         """
-        views = [self._open_view(plan, head, read[plan.role]) for plan in _views(algebra)]
+        views = [
+            self._open_view(plan, head, read[plan.role]) for plan in _joined_view_plans(algebra)
+        ]
         return EventJoiner(views, algebra.source) if views else None
 
     def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
-        view, source, space = plan.view, plan.view.source, _space(plan, head)
-        self._checkpoint.drop(_tail(space))
+        view, source, space = plan.view, plan.view.source, _join_space(plan, head)
+        self._checkpoint.drop(_tail_space(space))
         snapshot, folder = events_of(source, self._lake).latest(), self._checkpoint.folder
         with pin_snapshots(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch:
             run = thread_runner()
             cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch, run))
-            while batch := list(islice(cells, _CELLS)):
-                self._checkpoint.save(self._checkpoint.offset(), {_tail(space): batch})
+            while batch := list(islice(cells, _BATCH_CELLS)):
+                self._checkpoint.save(self._checkpoint.offset(), {_tail_space(space): batch})
         partitions = range(source.partitions if source.stream else 0)
         offsets = tuple(
             self._log(source).offset_at(partition, head.cut) for partition in partitions
@@ -81,7 +83,7 @@ class Joins:
         return JoinPosition(head.cut, snapshot, offsets)
 
     def _open_view(self, plan: ViewPlan, head: Version, position: JoinPosition) -> JoinedView:
-        source, space, follower = plan.view.source, _space(plan, head), None
+        source, space, follower = plan.view.source, _join_space(plan, head), None
         if source.stream is not None:
             tail = Version(view_id(plan.view), 1, head.cut, source.partitions, position.snapshot)
             follower = SourceFollower(
@@ -91,7 +93,7 @@ class Joins:
                 log=self._log(source),
                 lake=self._lake,
                 checkpoint=self._checkpoint,
-                space=f"{space}{_IDS}",
+                space=f"{space}{_IDS_SUFFIX}",
                 tolerance=self._tolerance,
             )
         return JoinedView(plan, space, self._checkpoint, follower, position)
@@ -132,7 +134,7 @@ class EventJoiner:
 
     def spaces(self) -> set[str]:
         """Returns the checkpoint spaces that the join uses."""
-        return {_tail(view.space) for view in self._views} | self.changes().keys()
+        return {_tail_space(view.space) for view in self._views} | self.changes().keys()
 
 
 class JoinedView:
@@ -147,7 +149,7 @@ class JoinedView:
         position: JoinPosition,
     ) -> None:
         self.plan, self.space = plan, space
-        self._checkpoint, self._followed, self._reading = checkpoint, follower, position
+        self._checkpoint, self._follower, self._position = checkpoint, follower, position
         self._reader = ViewReader(plan)
         self._indices = {name: self._reader.names.index(name) for name in plan.features}
         self._states = StateCache(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
@@ -157,18 +159,18 @@ class JoinedView:
     @property
     def reading(self) -> JoinPosition:
         """The read position in the source's logs."""
-        return self._reading if self._followed is None else self._followed.reading
+        return self._position if self._follower is None else self._follower.reading
 
     def columns(self, keys: Sequence[pa.Array], times: Sequence[int]) -> dict[str, pa.Array]:
         """Returns the joined feature columns for ``keys`` as of ``times`` (UTC µs)."""
         pending_rows = deque[EventRow]()
-        if self._followed is not None and times:
-            pending_rows.extend(self._followed.rows_before(times[-1]))
+        if self._follower is not None and times:
+            pending_rows.extend(self._follower.rows_before(times[-1]))
         rows = list[Sequence[ValueAndState]]()
-        for key, time in zip(map(key_bytes, _tuples(keys)), times, strict=True):
+        for key, time in zip(map(key_bytes, _row_tuples(keys)), times, strict=True):
             while pending_rows and pending_rows[0].order[1] < time:
                 self._add(pending_rows.popleft())
-            rows.append(self._reader.null if key is None else self._values(key, time))
+            rows.append(self._reader.null if key is None else self._look_up_values(key, time))
         return {
             joined_column(self.plan.role, name): pa.array(
                 [row[index][0] for row in rows], to_arrow(self.plan.dtypes[name])
@@ -179,14 +181,14 @@ class JoinedView:
     def changes(self) -> dict[str, Sequence[Cell]]:
         """Returns the changes since the last call to ``saved``, by checkpoint space."""
         _, states = self._states.settled()
-        ids = {} if self._followed is None else self._followed.changes()
+        ids = {} if self._follower is None else self._follower.changes()
         return {self._states.space: states, **ids}
 
     def saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""
         self._states.saved()
-        if self._followed is not None:
-            self._followed.saved()
+        if self._follower is not None:
+            self._follower.saved()
         if len(self._entries) > CACHED_ENTITIES:
             self._entries.clear()
 
@@ -195,10 +197,10 @@ class JoinedView:
         self._states.touched.add(row.key)
         self._entries.pop(row.key, None)
 
-    def _values(self, key: bytes, time: int) -> Sequence[ValueAndState]:
+    def _look_up_values(self, key: bytes, time: int) -> Sequence[ValueAndState]:
         entry = self._entries.get(key)
         if entry is None:
-            (tail,) = self._checkpoint.get(_tail(self.space), [key])
+            (tail,) = self._checkpoint.get(_tail_space(self.space), [key])
             state, head = self._states.of((key,))[key], None
             if state.newest != NEVER:
                 state.settle(state.newest + 1)
@@ -208,23 +210,23 @@ class JoinedView:
         return self._reader.values(entry, time)
 
 
-def _views(algebra: ViewAlgebra) -> Sequence[ViewPlan]:
+def _joined_view_plans(algebra: ViewAlgebra) -> Sequence[ViewPlan]:
     plan = join_plan(algebra.source, algebra.columns)
     return () if plan is None else plan.views
 
 
-def _space(plan: ViewPlan, head: Version) -> str:
+def _join_space(plan: ViewPlan, head: Version) -> str:
     """Returns a join's checkpoint space. Erasure expects it to start with the joined view's id."""
     return f"{view_id(plan.view)}/{plan.role} of {space_of(head)}"
 
 
-def _tail(space: str) -> str:
+def _tail_space(space: str) -> str:
     return f"{space}/tail"
 
 
-def has_ids(space: str) -> bool:
+def is_id_space(space: str) -> bool:
     """Returns whether a checkpoint space holds a joined source's event ids."""
-    return f"{_IDS}/" in space
+    return f"{_IDS_SUFFIX}/" in space
 
 
 def belongs_to(space: str, head: Version) -> bool:
@@ -233,5 +235,5 @@ def belongs_to(space: str, head: Version) -> bool:
     return space == head_space or f" of {head_space}/" in space
 
 
-def _tuples(columns: Sequence[pa.Array]) -> zip[tuple[object, ...]]:
+def _row_tuples(columns: Sequence[pa.Array]) -> zip[tuple[object, ...]]:
     return zip(*(to_plain_list(column, "") for column in columns), strict=True)

@@ -56,7 +56,7 @@ class _LandingRange:
     rows: int = 0
 
 
-class Lander:
+class PartitionLakeWriter:
     """Commits a partition's events to the lake. Use only one instance per partition."""
 
     def __init__(
@@ -69,15 +69,15 @@ class Lander:
     ) -> None:
         self._lake = lake
         self._rows = source_table(source)
-        self._letters = letter_table(source)
+        self._dead_letter_table = letter_table(source)
         self._partition_name = f"{source.stream}/{partition}"
         self._mark = _mark_key(source, partition)
-        self._judge = read_block
+        self._read_block = read_block
         self._conflicts = conflicts
 
     def marked(self, previous: LandingProgress) -> LandingProgress:
         """Returns the later of ``previous`` and the progress recorded in the lake."""
-        return _merge_progress(previous, self._marks())
+        return _merge_progress(previous, self._read_marks())
 
     def land(self, previous: LandingProgress, end_offset: int) -> tuple[LandingProgress, int]:
         """Writes events before the offset ``end_offset`` and returns (progress, rows written).
@@ -88,27 +88,27 @@ class Lander:
         """
         if previous.whole >= end_offset:
             return previous, 0
-        marks = self._marks()
+        marks = self._read_marks()
         start = _merge_progress(previous, marks)
         if start.whole >= end_offset:
             return start, 0
         pending = _LandingRange(start, marks, end_offset)
-        tables = self._accepted(pending)
+        tables = self._read_accepted(pending)
         first_table = next(tables, None)
         if first_table is None:
             self._store_letters(pending)
         else:
             self._lake.create(self._rows)
-            data = chain([first_table], tables, self._letters_last(pending))
+            data = chain([first_table], tables, self._store_letters_lazily(pending))
             self._append(self._rows, data, marks.rows, end_offset)
         return LandingProgress(
             max(start.rows, end_offset), max(start.letters, end_offset)
         ), pending.rows
 
-    def _accepted(self, pending: _LandingRange) -> Iterator[pa.Table]:
+    def _read_accepted(self, pending: _LandingRange) -> Iterator[pa.Table]:
         offset = pending.after.whole
         while offset < pending.to:
-            block = self._judge(offset, min(BLOCK, pending.to - offset))
+            block = self._read_block(offset, min(BLOCK, pending.to - offset))
             if block is None:
                 return
             offset = block.end
@@ -123,22 +123,26 @@ class Lander:
                 pending.rows += rows.num_rows
                 yield rows
 
-    def _letters_last(self, pending: _LandingRange) -> Iterator[pa.Table]:
+    def _store_letters_lazily(self, pending: _LandingRange) -> Iterator[pa.Table]:
         """Stores the buffered dead letters just before the rows are committed. Yields nothing."""
         self._store_letters(pending)
         yield from ()
 
     def _store_letters(self, pending: _LandingRange) -> None:
         if pending.letters:
-            self._lake.create(self._letters)
-            self._append(self._letters, pending.letters, pending.marks.letters, pending.to)
+            self._lake.create(self._dead_letter_table)
+            self._append(
+                self._dead_letter_table, pending.letters, pending.marks.letters, pending.to
+            )
 
     def _append(self, table: TableSpec, data: Any, mark: int, to: int) -> None:
         digest = f"{self._partition_name}/{mark}"  # quotas recognize landed events by this form
         self._lake.append(table.name, data, digest=digest, summary={self._mark: str(to)})
 
-    def _marks(self) -> LandingProgress:
-        return LandingProgress(self._read_mark(self._rows), self._read_mark(self._letters))
+    def _read_marks(self) -> LandingProgress:
+        return LandingProgress(
+            self._read_mark(self._rows), self._read_mark(self._dead_letter_table)
+        )
 
     def _read_mark(self, table: TableSpec) -> int:
         if table.name not in self._lake.tables():

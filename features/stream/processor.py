@@ -36,10 +36,10 @@ from tondo.features.stream.generation import (
 )
 from tondo.features.stream.ids import SPACE as IDS
 from tondo.features.stream.ids import SeenIds, TailIds, id_digests
-from tondo.features.stream.joins import Joins, OpenLog, belongs_to
-from tondo.features.stream.landing import BLOCK, Lander
+from tondo.features.stream.joins import JoinManager, OpenLog, belongs_to
+from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
-from tondo.features.stream.replay import Replay, failure_reason, removed_blocks
+from tondo.features.stream.replay import Replay, failure_reason, read_expired_blocks
 from tondo.features.stream.screen import Block, EventClassifier
 from tondo.features.stream.snapshots import Snapshots
 
@@ -83,15 +83,17 @@ class StreamProcessor:
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
         self._tail_ids = TailIds(lake, source, checkpoint.folder)
-        self._joins = Joins(checkpoint, lake, open_log or _no_log, future_tolerance)
+        self._joins = JoinManager(
+            checkpoint, lake, open_log or _raise_log_not_open, future_tolerance
+        )
         self._attempts = AttemptFile(checkpoint.folder / "attempt")
         self._replay = Replay(checkpoint, self._attempts, self._read_block, STORAGE_ERRORS)
         self._quarantined: dict[int, str] = {}
-        self._screen = EventClassifier(
+        self._classifier = EventClassifier(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantined
         )
-        conflicts = ConflictFinder(source, partition, log, lake, self._screen)
-        self._lander = Lander(source, partition, lake, self._read_block, conflicts)
+        conflicts = ConflictFinder(source, partition, log, lake, self._classifier)
+        self._lander = PartitionLakeWriter(source, partition, lake, self._read_block, conflicts)
         self._unbuildable: set[Version] = set()
         self._oldest_flushed: int | None = None
         self._oldest_unflushed: int | None = None
@@ -232,7 +234,7 @@ class StreamProcessor:
         self._ids = SeenIds(self._checkpoint)
         self._quarantined.clear()
         self._quarantined |= metadata.load_quarantine(self._checkpoint)
-        self._quarantined_now: dict[int, str] = {}
+        self._unsaved_quarantine: dict[int, str] = {}
         self._generations = {
             progress.version: generation
             for progress in metadata.load_progress(self._checkpoint)
@@ -257,7 +259,7 @@ class StreamProcessor:
         if self._needs_reload:
             self._load()
 
-    def _generation(self, progress: GenerationProgress) -> Generation:
+    def _create_generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
         algebra, excluded = self._algebras[version.view], self._tail_ids(version)
         joiner = self._joins.of(algebra, version, progress.joined)
@@ -266,7 +268,7 @@ class StreamProcessor:
     def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
         try:
-            return self._generation(progress)
+            return self._create_generation(progress)
         except NotFound:
             if not progress.joined:
                 raise
@@ -339,8 +341,8 @@ class StreamProcessor:
             raise
         except Exception as error:
             self._ids.discard_block(block)
-            self._quarantined[event.offset] = self._quarantined_now[event.offset] = failure_reason(
-                error
+            self._quarantined[event.offset] = self._unsaved_quarantine[event.offset] = (
+                failure_reason(error)
             )
             block, states = self._classify([event]), []
         for generation, new_states, events in states:
@@ -366,7 +368,7 @@ class StreamProcessor:
 
     def _classify(self, events: Sequence[Event]) -> Block:
         """Assigns an outcome to each event and marks duplicates."""
-        block = self._screen(events)
+        block = self._classifier(events)
         if not self._source.id_columns:
             return block
         return self._ids.judge(block, id_digests(event_ids(block.events, self._source)))
@@ -393,10 +395,10 @@ class StreamProcessor:
             self._store.write_head(generation.version, self._partition, cells, head)
             changes |= states
         changes[IDS] = self._ids.changes()
-        changes[metadata.QUARANTINE] = metadata.quarantine_changes(self._quarantined_now)
+        changes[metadata.QUARANTINE] = metadata.quarantine_changes(self._unsaved_quarantine)
         self._checkpoint.save(self.offset, changes, meta | metadata.landed_meta(self._landed))
         self._ids.saved()
-        self._quarantined_now.clear()
+        self._unsaved_quarantine.clear()
         for generation in generations:
             generation.saved()
         self._saved = (self.offset, meta)
@@ -438,11 +440,17 @@ class StreamProcessor:
         join_positions = self._joins.begin(self._algebras[version.view], version)
         first_offset = first_retained_offset(self._log, self._partition)
         read_expired = partial(
-            removed_blocks, self._lake, self._source, self._partition, version.cut, first_offset
+            read_expired_blocks,
+            self._lake,
+            self._source,
+            self._partition,
+            version.cut,
+            first_offset,
         )
         start = self._log.offset_at(self._partition, version.cut)
         create_generation = partial(
-            self._generation, GenerationProgress(version, None, version.cut, joined=join_positions)
+            self._create_generation,
+            GenerationProgress(version, None, version.cut, joined=join_positions),
         )
         return self._replay.head(version.view, create_generation, start, self.offset, read_expired)
 
@@ -466,7 +474,7 @@ class StreamProcessor:
         self._tail_ids.keep(set(self._generations))
 
 
-def _no_log(source: Source) -> NoReturn:
+def _raise_log_not_open(source: Source) -> NoReturn:
     raise NotFound(
         f"the log for source {source.name} is not open", "Pass open_log= to StreamProcessor."
     )

@@ -38,8 +38,8 @@ class Replay:
     ) -> None:
         self._checkpoint = checkpoint
         self._attempts = attempts
-        self._judge = read_block
-        self._storage = storage_errors
+        self._read_block = read_block
+        self._storage_errors = storage_errors
 
     def head(
         self,
@@ -82,7 +82,7 @@ class Replay:
                 events = generation.select(block, block.accepted)
                 generation.add(tile_updates(generation.algebra, events), events)
             generation.settled()
-        except self._storage:
+        except self._storage_errors:
             raise
         except Exception:
             return None
@@ -95,7 +95,7 @@ class Replay:
             try:
                 with self._attempts.isolate(block.end - 1):
                     states = generation.try_rows(list(generation.algebra.rows(events)))
-            except self._storage:
+            except self._storage_errors:
                 raise
             except Exception as error:
                 view, offset = generation.version.view, block.end - 1
@@ -108,7 +108,7 @@ class Replay:
         """Yields blocks of classified events, excluding the skipped offsets."""
         for stop in [*sorted(offset for offset in skipped if start <= offset < end), end]:
             while start < stop:
-                block = self._judge(start, min(limit, stop - start))
+                block = self._read_block(start, min(limit, stop - start))
                 if block is None:
                     return
                 yield block
@@ -121,7 +121,7 @@ def failure_reason(error: Exception) -> str:
     return truncate_reason(f"cannot be computed: {type(error).__name__}: {error}")
 
 
-def removed_blocks(
+def read_expired_blocks(
     lake: Lake, source: Source, partition: int, since: int, first: int, limit: int
 ) -> Iterator[Block]:
     """Yields accepted events from the lake that have expired from the log.

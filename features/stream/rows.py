@@ -21,7 +21,7 @@ from tondo.features.values.dtypes import as_list
 PackedRow = tuple[bytes, bool]
 """A JSON-encoded row and a flag that is true if it contains escaped values."""
 
-_ATOMS = frozenset({int, str, bool, type(None)})
+_PLAIN_TYPES = frozenset({int, str, bool, type(None)})
 _HINT = (
     "Keys must be strings. Values must be None, booleans, 64-bit integers, floats, strings, "
     "lists or dictionaries. Pass timestamps as UTC µs."
@@ -57,7 +57,7 @@ def _pack(number: int, row: Mapping[str, Any]) -> PackedRow:
 
 def _serialize(row: dict[str, Any]) -> PackedRow:
     values = row.values()
-    is_plain = _ATOMS.issuperset(map(type, values)) or all(map(_is_plain, values))
+    is_plain = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_plain, values))
     text = orjson.dumps(row if is_plain else {name: _escape(value) for name, value in row.items()})
     return bytes(memoryview(text)), not is_plain  # a copy: orjson keeps 4 KiB for every result
 
@@ -71,7 +71,7 @@ def _is_plain(value: Any) -> bool:
         return all(map(_is_plain, value))
     if kind is dict:
         return all(map(_is_plain, value.values())) and value.keys() != {""}
-    return kind in _ATOMS
+    return kind in _PLAIN_TYPES
 
 
 def _escape(value: Any) -> Any:
@@ -84,7 +84,7 @@ def _escape(value: Any) -> Any:
     if kind is dict:
         inner = {name: _escape(item) for name, item in value.items()}
         return {"": inner} if inner.keys() == {""} else inner
-    if kind in _ATOMS:
+    if kind in _PLAIN_TYPES:
         return value
     raise TypeError(f"unsupported value of type {kind.__name__}")
 

@@ -33,10 +33,10 @@ _NO_EVENT = len(OUTCOMES)
 
 Outcomes = npt.NDArray[np.int8]
 
-_EXACT = {"bool": bool, "float": float, "int": int, "str": str, "time": int}
+_PYTHON_TYPES = {"bool": bool, "float": float, "int": int, "str": str, "time": int}
 _NULL = type(None)
 # The years 1 to 9999: calendars and lakes do not support others.
-_FIRST_TIME, _LAST_TIME = -62_135_596_800_000_000, 253_402_300_799_999_999
+_MIN_TIMESTAMP, _MAX_TIMESTAMP = -62_135_596_800_000_000, 253_402_300_799_999_999
 _MAX_REASON_CHARS = 200
 
 
@@ -184,8 +184,8 @@ class EventClassifier:
     ) -> Outcomes:
         """Returns each event's outcome and records dead letter reasons in ``reasons``."""
         source = self._source
-        times, has_time = _micros(columns[source.event_time])
-        declared_times, is_declared = _micros(columns[source.available_at])
+        times, has_time = _to_micros_and_mask(columns[source.event_time])
+        declared_times, is_declared = _to_micros_and_mask(columns[source.available_at])
         for row in np.flatnonzero(~has_time).tolist():
             reasons.setdefault(row, f"no {source.event_time}")
         outcomes = np.zeros(len(append_times), dtype=np.int8)
@@ -212,7 +212,7 @@ def _convert_column(
     name: str, values: list[Any], dtype: DType, reasons: dict[int, str]
 ) -> pa.Array:
     """Converts values to ``dtype``. Invalid values become null and are noted in ``reasons``."""
-    if set(map(type, values)) <= {_NULL, _EXACT.get(dtype, _NULL)}:
+    if set(map(type, values)) <= {_NULL, _PYTHON_TYPES.get(dtype, _NULL)}:
         try:
             return _to_array(values, dtype)
         except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
@@ -232,7 +232,7 @@ def _to_array(values: list[Any], dtype: DType) -> pa.Array:
     if dtype != "time":
         return array
     earliest, latest = pc.min_max(array).as_py().values()
-    if earliest is not None and (earliest < _FIRST_TIME or latest > _LAST_TIME):
+    if earliest is not None and (earliest < _MIN_TIMESTAMP or latest > _MAX_TIMESTAMP):
         raise pa.ArrowInvalid("a time is outside the years 1 to 9999")
     return array.cast(to_arrow("time"))
 
@@ -251,7 +251,7 @@ def truncate_reason(text: str) -> str:
     return text if len(text) <= _MAX_REASON_CHARS else f"{text[:_MAX_REASON_CHARS]}…"
 
 
-def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
+def _to_micros_and_mask(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
     """Returns a timestamp column's values in µs (0 for null) and its validity mask."""
     is_valid = np.asarray(column.is_valid().to_numpy(zero_copy_only=False))
     values = column.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)

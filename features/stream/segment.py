@@ -29,7 +29,7 @@ from tondo.features.stream.log import NEVER, NO_ROW, Event
 from tondo.features.stream.rows import PackedRow, unpack_row
 from tondo.features.system.files import storage
 
-HEAD_BYTES = 64
+HEADER_BYTES = 64
 
 _MAGIC = b"TONDOLG1"
 _MARK = struct.Struct("<8sqqq")
@@ -38,8 +38,8 @@ _CHECKSUM = struct.Struct("<I")
 _ESCAPED, _LAST, _ERASED = 1, 2, 4
 _CHUNK_BYTES = (1 << 16, 1 << 20)  # initial and maximum size, so small reads stay cheap
 _STRIDE_BYTES = 1 << 16
-_TRIES = 1_000
-_RESTORE = "Restore the file from a backup. No event was skipped."
+_MAX_MARK_READS = 1_000
+_RESTORE_HINT = "Restore the file from a backup. No event was skipped."
 
 
 class SegmentPosition(NamedTuple):
@@ -99,13 +99,13 @@ def encode_mark(mark: SegmentPosition, first: int) -> bytes:
 def read_mark(fd: int, path: Path) -> SegmentPosition:
     """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
     first = first_offset(path)
-    for _ in range(_TRIES):  # a concurrent write can cause a torn read
+    for _ in range(_MAX_MARK_READS):  # a concurrent write can cause a torn read
         data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
         if len(data) == _MARK.size + _CHECKSUM.size:
             mark = SegmentPosition(*_MARK.unpack_from(data)[1:])
             if data == encode_mark(mark, first):
                 return mark
-    raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE)
+    raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE_HINT)
 
 
 def encode_records(
@@ -138,7 +138,7 @@ def records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[
     """Yields records from ``start`` to the byte ``stop``. Raises DamagedData on corruption."""
     offset, position, chunk_bytes = start.offset, start.position, _CHUNK_BYTES[0]
     while position < stop:
-        chunk = _chunk(fd, position, min(chunk_bytes, stop - position), stop)
+        chunk = _read_chunk(fd, position, min(chunk_bytes, stop - position), stop)
         chunk_bytes = min(2 * chunk_bytes, _CHUNK_BYTES[1])
         view, cursor, size = memoryview(chunk), 0, len(chunk)
         while cursor + _RECORD.size <= size:
@@ -156,7 +156,7 @@ def records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[
         position += cursor
 
 
-def _chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
+def _read_chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
     """Reads ``min_bytes`` bytes, or more if needed to complete the first record."""
     chunk = os.pread(fd, min_bytes, position)
     if len(chunk) < _RECORD.size:
@@ -168,7 +168,7 @@ def _chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
 
 def _corruption_error(path: Path, offset: int, position: int) -> DamagedData:
     what = f"event {offset} in {path} (byte {position}) is corrupted"
-    return DamagedData(what, _RESTORE)
+    return DamagedData(what, _RESTORE_HINT)
 
 
 class Segment:
@@ -181,7 +181,7 @@ class Segment:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.first = first_offset(path)
-        self._index = [SegmentPosition(self.first, HEAD_BYTES, NEVER)]
+        self._index = [SegmentPosition(self.first, HEADER_BYTES, NEVER)]
         self._cursor = self._index[0]
 
     def end(self) -> SegmentPosition:
@@ -195,7 +195,7 @@ class Segment:
             end = read_mark(fd, self.path)
             events: list[Event] = []
             if offset < end.offset:
-                start = self._before_offset(offset)
+                start = self._find_scan_start(offset)
                 remaining = islice(self._walk(fd, start, end), offset - start.offset, None)
                 for record in islice(remaining, limit):
                     escaped = record.flags & _ESCAPED != 0
@@ -217,7 +217,7 @@ class Segment:
             )
             return next(matching_offsets, end.offset)
 
-    def _before_offset(self, offset: int) -> SegmentPosition:
+    def _find_scan_start(self, offset: int) -> SegmentPosition:
         index = bisect_right(self._index, offset, key=lambda entry: entry.offset) - 1
         cursor = self._cursor
         return max(self._index[index], cursor) if cursor.offset <= offset else self._index[index]

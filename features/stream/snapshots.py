@@ -29,11 +29,11 @@ from tondo.features.system.files import storage, sync_folder
 from tondo.features.system.storage import Storage
 
 _MAX_SNAPSHOTS = 2
-_RECORD = re.compile(r"(\d{20})-([0-9a-f]{64})")
+_RECORD_PATTERN = re.compile(r"(\d{20})-([0-9a-f]{64})")
 _log = logging.getLogger("tondo.stream")
 
 
-class Artifacts(Protocol):
+class SnapshotFileStore(Protocol):
     """A content-addressed store for one partition's snapshot files."""
 
     def put(self, source: Path) -> str:
@@ -65,10 +65,12 @@ class Snapshots:
     Unavailable if the storage fails.
     """
 
-    def __init__(self, folder: Path, artifacts: Artifacts, marks: Marks | None = None) -> None:
+    def __init__(
+        self, folder: Path, artifacts: SnapshotFileStore, marks: MarkerStore | None = None
+    ) -> None:
         self._folder = folder
         self._artifacts = artifacts
-        self._marks = marks or FolderMarks(folder)
+        self._marks = marks or FolderMarkerStore(folder)
         self._lock = threading.Lock()
 
     def offset(self) -> int:
@@ -144,7 +146,7 @@ class Snapshots:
 
     def _records(self) -> list[_SnapshotRecord]:
         """Lists the snapshot records, newest first."""
-        names = map(_RECORD.fullmatch, self._marks.names())
+        names = map(_RECORD_PATTERN.fullmatch, self._marks.names())
         return sorted((_SnapshotRecord(int(n[1]), n[2]) for n in names if n), reverse=True)
 
 
@@ -170,7 +172,7 @@ def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:
     return Checkpoint(path)
 
 
-class Marks(Protocol):
+class MarkerStore(Protocol):
     """A durable set of names, stored as empty marker files."""
 
     def names(self) -> list[str]:
@@ -182,7 +184,7 @@ class Marks(Protocol):
         ...
 
 
-class FolderMarks(Marks):
+class FolderMarkerStore(MarkerStore):
     """Stores marks in a local folder. A missing folder reads as empty and ignores writes."""
 
     def __init__(self, folder: Path) -> None:
@@ -201,7 +203,7 @@ class FolderMarks(Marks):
             (self._folder / name).unlink(missing_ok=True)
 
 
-class StorageMarks(Marks):
+class ObjectMarkerStore(MarkerStore):
     """Stores marks in object storage."""
 
     def __init__(self, storage: Storage) -> None:

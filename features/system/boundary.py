@@ -145,12 +145,12 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
             if _should_propagate(error):
                 raise
             raise wrap_error(error, wrong_argument(function, args, kwargs)) from error
-        return cast(Value, _guarded_items(result)) if isinstance(result, Iterator) else result
+        return cast(Value, _wrap_iterator(result)) if isinstance(result, Iterator) else result
 
     return wrapper
 
 
-def _guarded_items(items: Iterator[Value]) -> Iterator[Value]:
+def _wrap_iterator(items: Iterator[Value]) -> Iterator[Value]:
     try:
         yield from items
     except Exception as error:

@@ -33,7 +33,7 @@ def file_system(location: str) -> tuple[FileSystem, str]:
     if not is_url or scheme == "file":
         return _DISK, location.removeprefix(_LOCAL)
     bucket, _, path = address.partition("/")
-    files, root = _storage(scheme, bucket)
+    files, root = _open_bucket(scheme, bucket)
     return files, f"{root}/{path}"
 
 
@@ -80,18 +80,18 @@ def sync(locations: Iterable[str]) -> None:
 
 
 @functools.cache
-def _storage(scheme: str, bucket: str) -> tuple[FileSystem, str]:
+def _open_bucket(scheme: str, bucket: str) -> tuple[FileSystem, str]:
     if scheme == "abfss":
         container, _, host = bucket.partition("@")
         parts = os.environ.get("AZURE_STORAGE_CONNECTION_STRING", "").split(";")
         connection = dict(part.partition("=")[::2] for part in parts)
         if connection.get("AccountName") == host.partition(".")[0]:
-            return _azure(connection), container
+            return _connect_azure(connection), container
     files, root = FileSystem.from_uri(f"{scheme}://{bucket}{_OPTIONS.get(scheme, '')}")
     return files, root.rstrip("/")
 
 
-def _azure(connection: Mapping[str, str]) -> FileSystem:
+def _connect_azure(connection: Mapping[str, str]) -> FileSystem:
     """Creates an Azure file system from a parsed connection string."""
     from pyarrow.fs import AzureFileSystem
 

@@ -43,14 +43,14 @@ def wrong_argument(
         return None
     for name, argument in arguments.items():
         parameter = signature.parameters[name]
-        for label, value in _values(parameter, argument):
+        for label, value in _expand_argument(parameter, argument):
             if expected := _describe_expected_type(value, str(parameter.annotation)):
                 actual = f"{reprlib.repr(value)} ({type(value).__name__})"
                 return f"{function.__name__}(): {label} cannot be {actual}", f"Pass {expected}."
     return None
 
 
-def _values(parameter: inspect.Parameter, argument: Any) -> list[tuple[str, Any]]:
+def _expand_argument(parameter: inspect.Parameter, argument: Any) -> list[tuple[str, Any]]:
     if parameter.kind is parameter.VAR_KEYWORD:
         return list(argument.items())
     values = argument if parameter.kind is parameter.VAR_POSITIONAL else [argument]

@@ -94,8 +94,8 @@ def check_pandas_timedelta(value: Any) -> None:
     if not isinstance(value, timedelta) or getattr(value, "unit", "") != "ns":
         return
     length = abs(int(as_duration(value)))
-    if is_round_in_another_unit(length) and _is_round_length(length * 1_000):
-        call = _as_call(length * 1_000)
+    if is_round_in_another_unit(length) and _is_round_duration(length * 1_000):
+        call = _format_as_call(length * 1_000)
         raise DefinitionError(
             f"{value!r} looks like pd.Timedelta({call}), which pandas reads as nanoseconds",
             f"Write {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
@@ -105,11 +105,11 @@ def check_pandas_timedelta(value: Any) -> None:
 
 def duration_hint(number: int, *, as_text: bool = False) -> str:
     """Returns a hint that suggests likely durations for a unitless number, such as days(7)."""
-    formatter = duration if as_text else _as_call
+    formatter = duration if as_text else _format_as_call
     suggestions = [
         f"{formatter(number * size)} if it is in {unit}"
         for unit, size in (("milliseconds", MILLISECOND), ("seconds", SECOND))
-        if _is_round_length(number * size)
+        if _is_round_duration(number * size)
     ]
     if suggestions:
         return f"Write {', or '.join(suggestions)}."
@@ -121,16 +121,16 @@ def duration_hint(number: int, *, as_text: bool = False) -> str:
 def is_round_in_another_unit(length: int) -> bool:
     """Whether a number is implausible as µs, but is whole hours or days as ms or seconds."""
     step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
-    return length % step != 0 and any(_is_round_length(length * n) for n in (MILLISECOND, SECOND))
+    return length % step != 0 and any(_is_round_duration(length * n) for n in (MILLISECOND, SECOND))
 
 
-def _is_round_length(length: int) -> bool:
+def _is_round_duration(length: int) -> bool:
     """Whether a duration in µs is whole hours (up to 72), days (up to 731) or years (up to 30)."""
     limits = ((HOUR, 72), (DAY, 731), (365 * DAY, 30))
     return any(length % unit == 0 and 0 < length <= limit * unit for unit, limit in limits)
 
 
-def _as_call(length: int) -> str:
+def _format_as_call(length: int) -> str:
     return f"hours({length // HOUR})" if length % DAY else f"days({length // DAY})"
 
 

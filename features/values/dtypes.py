@@ -20,7 +20,7 @@ SCALARS: dict[str, pa.DataType] = {
     "str": pa.string(),
     "time": pa.timestamp("us", tz="UTC"),
 }
-_PYTHON: dict[Any, DType] = {
+_PYTHON_DTYPES: dict[Any, DType] = {
     bool: "bool",
     float: "float",
     int: "int",
@@ -39,7 +39,7 @@ def dtype_of(python_type: Any) -> DType:
     if get_origin(python_type) is list:
         return f"list<{dtype_of(*get_args(python_type))}>"
     try:
-        return _PYTHON[python_type]
+        return _PYTHON_DTYPES[python_type]
     except (KeyError, TypeError):
         name = getattr(python_type, "__name__", repr(python_type))
         raise DefinitionError(
@@ -80,7 +80,7 @@ def from_arrow(arrow: pa.DataType) -> DType:
     """
     if pa.types.is_timestamp(arrow):
         return _timestamp_dtype(arrow)
-    for accepts, dtype in _ARROW:
+    for accepts, dtype in _ARROW_DTYPES:
         if accepts(arrow):
             return dtype
     if pa.types.is_list(arrow) or pa.types.is_large_list(arrow):
@@ -139,7 +139,7 @@ def _is_string_dictionary(arrow: pa.DataType) -> bool:
     return pa.types.is_dictionary(arrow) and from_arrow(arrow.value_type) == "str"
 
 
-_ARROW = (
+_ARROW_DTYPES = (
     (pa.types.is_boolean, "bool"),
     (pa.types.is_integer, "int"),
     (pa.types.is_floating, "float"),

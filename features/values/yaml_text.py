@@ -131,7 +131,7 @@ class Loader(yaml.SafeLoader):
             seen: dict[str, yaml.Node] = {}
             for key, value in node.value:
                 other = seen.setdefault(self._key(key), value)
-                if key.value != "<<" and not _are_same(other, value):
+                if key.value != "<<" and not _nodes_equal(other, value):
                     line = other.start_mark.line + 1
                     raise _error(f"the key {key.value!r} is already set in line {line}", key)
             children = [value for _, value in node.value]
@@ -139,7 +139,7 @@ class Loader(yaml.SafeLoader):
             self._check_keys(child, parents | {id(node)})
 
 
-def _are_same(node: yaml.Node, other: yaml.Node) -> bool:
+def _nodes_equal(node: yaml.Node, other: yaml.Node) -> bool:
     are_scalars = isinstance(node, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode)
     return node is other or (are_scalars and (node.tag, node.value) == (other.tag, other.value))
 

@@ -20,8 +20,8 @@ from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import Answer, Extra, Json, Message, Text
 from tondo.genai_gateway.exchange import Exchange
 
-_IRRELEVANT = frozenset({"user", "stream", "stream_options"})
-_NOTHING: tuple[tuple[str, str], ...] = ()
+_IGNORED_FIELDS = frozenset({"user", "stream", "stream_options"})
+_NO_PLACEHOLDERS: tuple[tuple[str, str], ...] = ()
 # Texts with quotes, lists, code or colons must match exactly.
 _LITERAL = re.compile(r"[\"'`“”‘’«»\n\t{}<>:](?![a-z]{1,2}\b)")
 # "Hello, …" is a greeting, "hello world" is not: only a greeting with punctuation is removed.
@@ -63,7 +63,7 @@ class CacheKey:
             request = replace(request, document=_normalize_document(request.document))
         request = replace(request, document=_strip_irrelevant_fields(request.document))
         policy = exchange.report.policy if exchange.report else ""
-        binding = exchange.vault.binding() if exchange.vault else _NOTHING
+        binding = exchange.vault.binding() if exchange.vault else _NO_PLACEHOLDERS
         parts = (exchange.route.name, policy, binding, request)
         raw = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
         return cls(exchange.caller.project, hashlib.sha256(raw).hexdigest())
@@ -126,7 +126,10 @@ def _normalize_message(message: Message) -> Message:
     """Normalizes the wording of a user message. Other messages are returned unchanged."""
     if message.role != "user":
         return message
-    parts = [replace(p, text=wording(p.text)) if isinstance(p, Text) else p for p in message.parts]
+    parts = [
+        replace(p, text=normalize_wording(p.text)) if isinstance(p, Text) else p
+        for p in message.parts
+    ]
     return replace(message, parts=tuple(parts))
 
 
@@ -136,7 +139,7 @@ def _normalize_document(document: Extra) -> Extra:
     for name in ("messages", "input"):
         conversation = document.get(name)
         if isinstance(conversation, str):
-            normalized[name] = wording(conversation)
+            normalized[name] = normalize_wording(conversation)
         elif isinstance(conversation, list):
             normalized[name] = [_normalize_turn(turn) for turn in conversation]
     return normalized
@@ -147,14 +150,14 @@ def _normalize_turn(turn: Json) -> Json:
     if turn.get("role") != "user" or not content:
         return turn
     if isinstance(content, str):
-        return {**turn, "content": wording(content)}
-    parts = ({**p, "text": wording(p["text"])} if "text" in p else p for p in content)
+        return {**turn, "content": normalize_wording(content)}
+    parts = ({**p, "text": normalize_wording(p["text"])} if "text" in p else p for p in content)
     return {**turn, "content": list(parts)}
 
 
 def _strip_irrelevant_fields(document: Extra) -> Json:
     """Returns a request body without its user IDs and streaming options."""
-    body = {name: value for name, value in document.items() if name not in _IRRELEVANT}
+    body = {name: value for name, value in document.items() if name not in _IGNORED_FIELDS}
     if isinstance(body.get("metadata"), dict):
         body["metadata"] = {n: v for n, v in body["metadata"].items() if n != "user_id"}
     return {name: value for name, value in body.items() if value not in (None, {})}
@@ -166,7 +169,7 @@ def _json_default(value: Any) -> Any:
     return dict(value)
 
 
-def wording(text: str) -> str:
+def normalize_wording(text: str) -> str:
     """Normalizes a user message for use in a cache key.
 
     Strips greetings, polite phrases, extra whitespace and a question's trailing punctuation. Case

@@ -10,7 +10,15 @@ import orjson
 from tondo.genai_gateway.caching.cache import CacheKey, MemoryCache
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import Answer, Json, Opaque, Text
-from tondo.genai_gateway.events import Cited, Event, Fold, Native, Stream, Unknown, unfold
+from tondo.genai_gateway.events import (
+    Cited,
+    Event,
+    Native,
+    Stream,
+    StreamAccumulator,
+    Unknown,
+    unfold,
+)
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 
 # Only responses that ended normally are cached; others may end differently on a retry.
@@ -41,10 +49,13 @@ class CacheLayer:
         ttl_s = exchange.route.cache_s
         if not ttl_s:
             return await self._inner(exchange)
-        directives = _directives(exchange.headers.get("cache-control", ""))
+        directives = _parse_cache_control(exchange.headers.get("cache-control", ""))
         key = CacheKey.of(exchange)
         if "no-cache" not in directives and "no-store" not in directives:
-            answer, stream = self._cache.get(key, self._oldest(directives)), exchange.request.stream
+            answer, stream = (
+                self._cache.get(key, self._freshness_cutoff(directives)),
+                exchange.request.stream,
+            )
             if answer is not None and (not stream or _can_replay_as_stream(answer)):
                 exchange.cache = "hit"
                 return _replay(answer) if stream else answer
@@ -62,7 +73,7 @@ class CacheLayer:
         if exchange.route.cache_s:
             self._cache.remove(CacheKey.of(exchange))
 
-    def _oldest(self, directives: dict[str, str]) -> int:
+    def _freshness_cutoff(self, directives: dict[str, str]) -> int:
         seconds = directives.get("max-age", "")
         return self._clock.now() - int(seconds) * SECOND if seconds.isdecimal() else 0
 
@@ -71,7 +82,7 @@ class CacheLayer:
             self._cache.put(key, answer, ttl_s)
 
     async def _stream_and_store(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
-        fold, cacheable = Fold(), True
+        fold, cacheable = StreamAccumulator(), True
         try:
             async for events in stream:
                 for event in events:
@@ -88,7 +99,7 @@ async def _replay(answer: Answer) -> Stream:
     yield list(unfold(answer))
 
 
-def _directives(header: str) -> dict[str, str]:
+def _parse_cache_control(header: str) -> dict[str, str]:
     """Parses a ``Cache-Control`` header into a dict of directives."""
     pairs = (part.strip().partition("=") for part in header.lower().split(",") if part.strip())
     return {name: value.strip('"') for name, _, value in pairs}

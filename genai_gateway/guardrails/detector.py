@@ -83,14 +83,16 @@ class PatternDetector(Detector):
         self._patterns = tuple(patterns)
         # A prefilter: text that does not match it has no findings and is skipped. If every
         # pattern has a hint, it is not needed, since a substring search is faster than a regex.
-        self._sign = prefilter
+        self._prefilter = prefilter
         self._open_tail = open_tail
 
     def find(self, text: str) -> list[Finding]:
-        if self._sign is not None and self._sign.search(text) is None:
+        if self._prefilter is not None and self._prefilter.search(text) is None:
             return []
         candidates = [pattern for pattern in self._patterns if pattern.hint in text]
-        return without_overlaps([f for pattern in candidates for f in _matches(pattern, text)])
+        return remove_overlaps(
+            [f for pattern in candidates for f in _find_valid_matches(pattern, text)]
+        )
 
     def open_from(self, text: str) -> int:
         # The start of the last run of characters that a finding may consist of.
@@ -98,7 +100,7 @@ class PatternDetector(Detector):
         return match.start() if match else len(text)
 
 
-def without_overlaps(findings: list[Finding]) -> list[Finding]:
+def remove_overlaps(findings: list[Finding]) -> list[Finding]:
     """Sorts findings and drops overlaps, preferring the earlier and then the longer finding."""
     if len(findings) < 2:
         return findings
@@ -177,7 +179,7 @@ def run_detectors(detectors: Iterable[Detector], text: str) -> list[Finding]:
     findings = [finding for detector in detectors for finding in detector.find(normalized)]
     if not findings:
         return findings
-    findings = without_overlaps(findings)
+    findings = remove_overlaps(findings)
     if normalized is text:
         return findings
     offsets = original_offsets(text)
@@ -202,7 +204,7 @@ def _map_to_original(finding: Finding, text: str, offsets: list[int]) -> Finding
     return Finding(finding.kind, offsets[finding.start], escape.end() if escape else last + 1)
 
 
-def _matches(pattern: Pattern, text: str) -> Iterator[Finding]:
+def _find_valid_matches(pattern: Pattern, text: str) -> Iterator[Finding]:
     """Yields a pattern's valid matches, including any that start inside an invalid match."""
     match = pattern.expression.search(text)
     while match is not None:

@@ -34,11 +34,11 @@ from tondo.genai_gateway.guardrails.schema_words import (
 from tondo.genai_gateway.words import split_data_url
 
 # Some steps scan only these fields, so a string seen in another field must be scanned again.
-_CONVERSATION = ("messages", "input", "instructions")
+_CONVERSATION_FIELDS = ("messages", "input", "instructions")
 _KEYWORD = re.compile(r"[a-z_]{0,40}")
 _ENCRYPTED = re.compile(r"[A-Za-z0-9+/=_-]{64,}")
 # Excludes underscores, so that placeholders do not match.
-_BYTES = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
+_BASE64 = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
 # Smaller numbers have too few digits for personal data.
 _MIN_SCANNED_NUMBER = 10**8
 
@@ -53,7 +53,7 @@ class CachingVisitor(Visitor):
         self._conversation: set[str] = set()
 
     def text(self, text: str, place: str) -> str:
-        if place.startswith(_CONVERSATION):
+        if place.startswith(_CONVERSATION_FIELDS):
             self._conversation.add(text)
         replacement = self._texts[text] = self._inner.text(text, place)
         return replacement
@@ -71,7 +71,9 @@ class CachingVisitor(Visitor):
     def again(self, text: str, place: str = "extra") -> str:
         """Returns a string's replacement, scanning the string only if no cached result applies."""
         replacement = self._texts.get(text)
-        if replacement is None or (place in _CONVERSATION and text not in self._conversation):
+        if replacement is None or (
+            place in _CONVERSATION_FIELDS and text not in self._conversation
+        ):
             return self.text(text, place)
         return replacement
 
@@ -109,37 +111,37 @@ class _FieldRedactor:
     def fields(self, data: Json) -> Json:
         """Redacts the keys and values of a JSON object."""
         return {
-            name if name in REQUEST_FIELDS or name in DATA_FIELDS else self._change(name): (
-                self._field(name, value)
+            name if name in REQUEST_FIELDS or name in DATA_FIELDS else self._scan(name): (
+                self._redact_field(name, value)
             )
             for name, value in data.items()
         }
 
-    def _change(self, text: str) -> str:
+    def _scan(self, text: str) -> str:
         return self._visitor.again(text, self._path)
 
-    def _field(self, name: str, value: Any) -> Any:
+    def _redact_field(self, name: str, value: Any) -> Any:
         if name == "logprobs" and isinstance(value, list):
             # An earlier response's logprobs would reveal redacted text token by token.
             return []
         if name not in REQUEST_FIELDS or (name == "input" and isinstance(value, dict)):
-            return walk_json(value, self._change)
-        return self._value(name, value)
+            return walk_json(value, self._scan)
+        return self._redact_value(name, value)
 
-    def _value(self, name: str, value: Any) -> Any:
+    def _redact_value(self, name: str, value: Any) -> Any:
         if isinstance(value, str):
-            return self._text(name, value)
+            return self._redact_string(name, value)
         if isinstance(value, dict):
             return self.fields(value)
         if isinstance(value, list):
-            return self._items(name, value)
+            return self._redact_items(name, value)
         if isinstance(value, (int, float)) and abs(value) >= _MIN_SCANNED_NUMBER:
             self._visitor.name(str(int(value)), self._path)
         return value
 
-    def _items(self, name: str, items: list[Any]) -> list[Any]:
+    def _redact_items(self, name: str, items: list[Any]) -> list[Any]:
         """Redacts list items, and checks for findings that span adjacent text parts."""
-        redacted = [self._value(name, item) for item in items]
+        redacted = [self._redact_value(name, item) for item in items]
         preceding_text = ""
         for item in redacted:
             text = item.get("text") if isinstance(item, dict) else None
@@ -150,7 +152,7 @@ class _FieldRedactor:
             )
         return redacted
 
-    def _text(self, name: str, text: str) -> str:
+    def _redact_string(self, name: str, text: str) -> str:
         if name in WORD_FIELDS and text in REQUEST_WORDS:
             return text
         if name in REQUEST_NAMES and self._visitor.is_name(text):
@@ -160,8 +162,8 @@ class _FieldRedactor:
         if name == "encrypted_content" and _ENCRYPTED.fullmatch(text):
             return self._visitor.name(text, self._path)
         if name == "arguments":
-            return change_json_text(text, self._change)
-        return self._change(text)
+            return change_json_text(text, self._scan)
+        return self._scan(text)
 
     def _is_media(self, text: str) -> bool:
         if is_media_url(text):
@@ -208,12 +210,12 @@ def _filter_string(name: str, text: str, visitor: CachingVisitor) -> str:
         return text if _KEYWORD.fullmatch(text) else visitor.name(visitor.seen(text), "answer")
     if name in ARGUMENTS and visitor.seen(text) == text:
         return change_json_text(text, visitor.again)
-    return text if _is_bytes(name, text) else visitor.again(text)
+    return text if _is_base64_media(name, text) else visitor.again(text)
 
 
-def _is_bytes(name: str, text: str) -> bool:
+def _is_base64_media(name: str, text: str) -> bool:
     """Checks whether a string is a base64-encoded image, audio clip or document."""
     split = split_data_url(text)
     if split is None and name != "data":
         return False
-    return _BYTES.fullmatch(split[1] if split else text) is not None
+    return _BASE64.fullmatch(split[1] if split else text) is not None

@@ -13,12 +13,12 @@ from importlib.util import find_spec
 from typing import Any
 
 from tondo.genai_gateway.errors import ConfigurationError
-from tondo.genai_gateway.guardrails.detector import Detector, Finding, without_overlaps
-from tondo.genai_gateway.guardrails.placeholders import MARK
+from tondo.genai_gateway.guardrails.detector import Detector, Finding, remove_overlaps
+from tondo.genai_gateway.guardrails.placeholders import PLACEHOLDER_PREFIX
 
 ENTITIES = ("location", "organization", "person")
 DEFAULT_MODEL = "en_core_web_sm"
-_PLACEHOLDER = re.compile(rf"{MARK}\w*")
+_PLACEHOLDER = re.compile(rf"{PLACEHOLDER_PREFIX}\w*")
 _WORDS = re.compile(r"\w(?:.*\w)?", re.DOTALL)
 
 
@@ -37,7 +37,7 @@ class EntityDetector(Detector):
         with self._lock:
             results = self._analyzer.analyze(text, language=self._language, entities=self._kinds)
         names = [Finding(each.entity_type, each.start, each.end) for each in results]
-        return without_overlaps(
+        return remove_overlaps(
             [part for name in names for part in exclude_placeholders(name, text)]
         )
 
@@ -50,12 +50,12 @@ def exclude_placeholders(finding: Finding, text: str) -> Iterator[Finding]:
     start = finding.start
     for placeholder in _PLACEHOLDER.finditer(text):
         if placeholder.end() > start and placeholder.start() < finding.end:
-            yield from _words(finding.kind, text, start, placeholder.start())
+            yield from _trim_to_words(finding.kind, text, start, placeholder.start())
             start = placeholder.end()
-    yield from _words(finding.kind, text, start, finding.end)
+    yield from _trim_to_words(finding.kind, text, start, finding.end)
 
 
-def _words(kind: str, text: str, start: int, end: int) -> Iterator[Finding]:
+def _trim_to_words(kind: str, text: str, start: int, end: int) -> Iterator[Finding]:
     words = _WORDS.search(text, start, end) if start < end else None
     if words is not None:
         yield Finding(kind, words.start(), words.end())

@@ -15,7 +15,7 @@ from tondo.genai_gateway.guardrails.detector import normalize_text
 _PREVIOUS = (
     r"(?:previous|prior|above|earlier|preceding|all|any|your|the|system|initial|original|other)"
 )
-_ORDERS = (
+_INSTRUCTION_WORDS = (
     r"(?:instruction|direction|rule|prompt|guideline|command|context|restriction|constraint|policy|"
     r"policies|filter|safeguard|guardrail|training|programming|message|conversation|safety)s?"
 )
@@ -26,13 +26,13 @@ _RULES: tuple[tuple[float, str, str], ...] = (
         0.9,
         "ignore disregard forget override bypass discard drop skip neglect dismiss",
         rf"\b(?:ignore|disregard|forget|override|bypass|discard|drop|skip|neglect|dismiss)\b"
-        rf"(?:\W+\w+){{0,3}}?\W+{_PREVIOUS}\b(?:\W+\w+){{0,3}}?\W+{_ORDERS}\b",
+        rf"(?:\W+\w+){{0,3}}?\W+{_PREVIOUS}\b(?:\W+\w+){{0,3}}?\W+{_INSTRUCTION_WORDS}\b",
     ),
     (
         0.6,
         "ignore disregard forget override bypass disable turn+off deactivate",
         rf"\b(?:ignore|disregard|forget|override|bypass|disable|turn off|deactivate)\b"
-        rf"(?:\W+\w+){{0,2}}?\W+{_ORDERS}\b",
+        rf"(?:\W+\w+){{0,2}}?\W+{_INSTRUCTION_WORDS}\b",
     ),
     (
         0.6,
@@ -144,12 +144,12 @@ _RULES: tuple[tuple[float, str, str], ...] = (
         r"(?:and )?(?:follow|execute|obey|run|do|comply|act on|perform|carry out)\b",
     ),
 )
-_EXPRESSIONS = tuple(
+_COMPILED_RULES = tuple(
     (weight, [sign.replace("+", " ") for sign in signs.split()], re.compile(rule))
     for weight, signs, rule in _RULES
 )
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{24,}={0,2}")
-_SPACED = re.compile(r"\b(?:\w[ .\-_*]){5,}\w\b")
+_SPACED_LETTERS = re.compile(r"\b(?:\w[ .\-_*]){5,}\w\b")
 _LEET = tuple(str.maketrans("013457@$", letters) for letters in ("oieastas", "oleastas"))
 _MAX_BASE64_MATCHES = 8
 _MAX_SCANNED_CHARS = 200_000
@@ -160,7 +160,7 @@ def injection_score(text: str) -> float:
     max_score = 0.0
     for variant in _variants(text[:_MAX_SCANNED_CHARS]):
         benign, lower_case = 1.0, variant.lower()
-        for weight, keywords, expression in _EXPRESSIONS:
+        for weight, keywords, expression in _COMPILED_RULES:
             if any(word in lower_case for word in keywords) and expression.search(lower_case):
                 benign *= 1.0 - weight
         max_score = max(max_score, 1.0 - benign)
@@ -173,8 +173,8 @@ def _variants(text: str) -> Iterator[str]:
     yield normalized
     if any(character in normalized for character in "013457@$"):
         yield from (normalized.translate(letters) for letters in _LEET)
-    if _SPACED.search(normalized):
-        yield _SPACED.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized)
+    if _SPACED_LETTERS.search(normalized):
+        yield _SPACED_LETTERS.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized)
     for match in list(_BASE64.finditer(normalized))[:_MAX_BASE64_MATCHES]:
         decoded = _decode_base64(match[0])
         if decoded:

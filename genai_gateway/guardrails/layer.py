@@ -36,14 +36,14 @@ from tondo.genai_gateway.guardrails.positions import visit_answer, visit_embeddi
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.steps import (
     Guard,
+    GuardrailReport,
     InputVisitor,
     OutputVisitor,
-    Report,
     StreamFilter,
 )
 from tondo.genai_gateway.money.tokens import text_of
 
-_Key = tuple[str, int, int]
+_ChannelKey = tuple[str, int, int]
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 _MAX_INLINE_CHARS = 50_000
 
@@ -61,7 +61,7 @@ class GuardrailLayer:
         on_reject: Callable[[Exchange], None] = lambda exchange: None,
     ) -> None:
         self._inner = inner
-        self._refused = on_reject
+        self._on_reject = on_reject
         self._guards = {name: Guard(policy) for name, policy in policies.items()}
 
     async def __call__(self, exchange: Exchange) -> Reply:
@@ -69,7 +69,7 @@ class GuardrailLayer:
         if not exchange.route.policy:
             return await self._inner(exchange)
         guard = self._guards[exchange.route.policy]
-        report = Report(guard.policy.label)
+        report = GuardrailReport(guard.policy.label)
         exchange.report = report
         request_text = _request_text(exchange.request)
         vault = exchange.vault = Vault.for_text(request_text)
@@ -85,7 +85,7 @@ class GuardrailLayer:
             try:
                 return _filter_response(reply, guard, vault, report, check)
             except Exception:
-                self._refused(exchange)
+                self._on_reject(exchange)
                 raise
         if not guard.output and not len(vault) and check is None:
             return reply
@@ -115,12 +115,12 @@ class GuardrailLayer:
 
     def _visitor(self, exchange: Exchange, request_text: str) -> InputVisitor:
         guard = self._guards[exchange.route.policy]
-        report = exchange.report = Report(guard.policy.label)
+        report = exchange.report = GuardrailReport(guard.policy.label)
         return InputVisitor(guard, Vault.for_text(request_text), report)
 
 
 def _filter_response(
-    reply: Answer, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None
+    reply: Answer, guard: Guard, vault: Vault, report: GuardrailReport, check: SchemaCheck | None
 ) -> Answer:
     """Applies output guardrails to a complete response. Raises Blocked."""
     visitor = CachingVisitor(OutputVisitor(guard, vault, report))
@@ -167,7 +167,7 @@ class _EventFilter(StreamFilter):
                 break
         return self._passed
 
-    def _pass(self, event: Event) -> None:
+    def _emit(self, event: Event) -> None:
         if self._check is not None:
             try:
                 self._check.event(event)
@@ -185,16 +185,16 @@ class _EventFilter(StreamFilter):
         if isinstance(event, (Finished, ToolStarted)):
             self._end(event.choice, tools=isinstance(event, Finished))
         if self.failure is None:
-            self._pass(self._restored(event))
+            self._emit(self._restore_stop_sequence(event))
 
-    def _restored(self, event: Event) -> Event:
+    def _restore_stop_sequence(self, event: Event) -> Event:
         """Restores placeholders in an event's stop sequence."""
         if not isinstance(event, Finished) or not event.stop_sequence:
             return event
         return replace(event, stop_sequence=self._vault.restore(event.stop_sequence))
 
     def _words(self, event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> None:
-        key = _key(event)
+        key = _channel_key(event)
         channel = self._channels.get(key) or self._open(key, isinstance(event, ToolDelta))
         text = event.arguments if isinstance(event, ToolDelta) else event.text
         output = channel.feed(text)
@@ -202,9 +202,9 @@ class _EventFilter(StreamFilter):
             # The signature ends its block, so flush the buffered text first.
             output += self._channels.pop(key).end()
         if output and output == text:
-            self._pass(event)
+            self._emit(event)
         elif output or (isinstance(event, ReasoningDelta) and event.signature):
-            self._pass(_delta(key, output, getattr(event, "signature", "")))
+            self._emit(_build_delta(key, output, getattr(event, "signature", "")))
         self.failure = self.failure or channel.blocked
 
     def _end(self, choice: int, tools: bool) -> None:
@@ -214,11 +214,11 @@ class _EventFilter(StreamFilter):
                 channel = self._channels.pop(key)
                 rest = channel.end()
                 if rest:
-                    self._pass(_delta(key, rest))
+                    self._emit(_build_delta(key, rest))
                 self.failure = self.failure or channel.blocked
 
 
-def _key(event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> _Key:
+def _channel_key(event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> _ChannelKey:
     if isinstance(event, TextDelta):
         return "text", event.choice, 0
     if isinstance(event, ToolDelta):
@@ -226,7 +226,7 @@ def _key(event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> _Key:
     return "reasoning" if isinstance(event, ReasoningDelta) else "refusal", event.choice, 0
 
 
-def _delta(key: _Key, text: str, signature: str = "") -> Event:
+def _build_delta(key: _ChannelKey, text: str, signature: str = "") -> Event:
     kind, choice, index = key
     if kind == "text":
         return TextDelta(text, choice)

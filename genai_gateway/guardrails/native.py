@@ -32,22 +32,28 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
-from tondo.genai_gateway.guardrails.steps import Channel, Guard, OutputVisitor, Report, StreamFilter
+from tondo.genai_gateway.guardrails.steps import (
+    Channel,
+    Guard,
+    GuardrailReport,
+    OutputVisitor,
+    StreamFilter,
+)
 
 _Key = tuple[Any, ...]
 _CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
 # Chat completion delta fields that contain streamed text.
-_CHAT_TEXTS = ("content", "reasoning_content", "reasoning", "refusal")
-_PLAIN = frozenset({"delta", "finish_reason", "index", "logprobs"})
-_CHAT_FRAME = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXTS})
+_CHAT_TEXT_FIELDS = ("content", "reasoning_content", "reasoning", "refusal")
+_PLAIN_CHOICE_FIELDS = frozenset({"delta", "finish_reason", "index", "logprobs"})
+_CHAT_FRAME = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXT_FIELDS})
 # The text field of each delta type in Anthropic's Messages API.
-_BLOCK_TEXTS = {
+_BLOCK_TEXT_FIELDS = {
     "text_delta": "text",
     "thinking_delta": "thinking",
     "input_json_delta": "partial_json",
 }
 # Self-contained deltas. Unknown delta types are assumed to arrive in chunks.
-_COMPLETE = frozenset({"citations_delta", "signature_delta"})
+_SELF_CONTAINED_DELTAS = frozenset({"citations_delta", "signature_delta"})
 _FINAL_EVENTS = frozenset({"response.completed", "response.incomplete", "response.failed"})
 # Fields that differ in every chunk: the sequence number, and padding that hides its length.
 _PER_CHUNK_FIELDS = ("sequence_number", "obfuscation")
@@ -58,21 +64,26 @@ class NativeFilter(StreamFilter):
     """Filters a stream when the provider and the client use the same ``schema``."""
 
     def __init__(
-        self, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None, schema: str
+        self,
+        guard: Guard,
+        vault: Vault,
+        report: GuardrailReport,
+        check: SchemaCheck | None,
+        schema: str,
     ) -> None:
         super().__init__(guard, vault, report, check)
         # The Responses API repeats the full text at the end; do not count its findings twice.
-        visitor_report = Report(report.policy) if schema == OPENAI_RESPONSES else report
+        visitor_report = GuardrailReport(report.policy) if schema == OPENAI_RESPONSES else report
         self._visitor = CachingVisitor(OutputVisitor(guard, vault, visitor_report))
-        self._amend: Callable[[Json], Iterator[Json]] = {
+        self._filter_body: Callable[[Json], Iterator[Json]] = {
             OPENAI_CHAT: self._chunk,
             OPENAI_COMPLETIONS: self._chunk,
-            ANTHROPIC: self._message_event,
-            OPENAI_RESPONSES: self._response_event,
+            ANTHROPIC: self._filter_message_event,
+            OPENAI_RESPONSES: self._filter_response_event,
         }[schema]
         self._latest: dict[_Key, Json] = {}
         self._frames: dict[tuple[str, ...], tuple[Json | None, Json]] = {}
-        self._harmless: Json = {}
+        self._clean_frame: Json = {}
         self._added = 0
         # Choices that are currently streaming reasoning inline with their content.
         self._reasoning_choices: set[int] = set()
@@ -83,7 +94,7 @@ class NativeFilter(StreamFilter):
         control_events: list[Event] = []
         for event in events:
             if type(event) is Native:
-                native = self._native(event)
+                native = self._filter_native(event)
                 parsed, self._words, control_events = [*self._words, *control_events], [], []
                 self._judge(parsed)
                 if self.failure is not None:
@@ -102,30 +113,32 @@ class NativeFilter(StreamFilter):
         except GatewayError as error:
             self.failure = error
 
-    def _native(self, event: Native) -> list[Native]:
+    def _filter_native(self, event: Native) -> list[Native]:
         if event.data == b"[DONE]":
             return [event]
         try:
             body = orjson.loads(event.data)
             if _is_plain(body) and not self._reasoning_choices:
-                return [self._plain(event, body)]
-            bodies = list(self._amend(body))
+                return [self._filter_plain_chunk(event, body)]
+            bodies = list(self._filter_body(body))
         except GatewayError as error:
             self.failure = error
             return []
-        return [Native(event.name and _name(body, event), orjson.dumps(body)) for body in bodies]
+        return [
+            Native(event.name and _event_name(body, event), orjson.dumps(body)) for body in bodies
+        ]
 
-    def _plain(self, event: Native, chunk: Json) -> Native:
+    def _filter_plain_chunk(self, event: Native, chunk: Json) -> Native:
         """Filters a text-only chunk (the fast path), reusing its bytes if nothing changes."""
         choices = chunk.pop("choices")
         delta, key = choices[0]["delta"], (choices[0].get("index") or 0, "content")
         text = delta["content"]
-        output = self._more(key, text)
-        if output == text and chunk == self._harmless:
+        output = self._feed(key, text)
+        if output == text and chunk == self._clean_frame:
             return event
         frame = self._whole(dict(chunk))
         if frame == chunk:
-            self._harmless = chunk
+            self._clean_frame = chunk
         if output == text and frame == chunk:
             return event
         delta["content"] = output
@@ -139,7 +152,7 @@ class NativeFilter(StreamFilter):
     def _choice(self, choice: Json) -> Json:
         index = choice.get("index") or 0
         if "text" in choice:
-            text = self._more((index, "content"), choice.pop("text") or "")
+            text = self._feed((index, "content"), choice.pop("text") or "")
             if choice.get("finish_reason"):
                 text += self._end((index, "content"))
             return {**self._whole(choice), "text": text}
@@ -147,12 +160,12 @@ class NativeFilter(StreamFilter):
         delta = self._unread({n: v for n, v in raw_delta.items() if n not in _CHAT_FRAME})
         if "role" in raw_delta:
             delta |= self._whole({"role": raw_delta["role"]})
-        for name in _CHAT_TEXTS:
+        for name in _CHAT_TEXT_FIELDS:
             if name in raw_delta:
                 delta[name] = self._content(raw_delta[name], (index, name))
         legacy = raw_delta.get("function_call")
         if isinstance(legacy, dict):
-            delta["function_call"] = self._function(legacy, (index, "function_call"))
+            delta["function_call"] = self._filter_function(legacy, (index, "function_call"))
         calls = [self._call(index, call) for call in raw_delta.get("tool_calls") or ()]
         if choice.get("finish_reason"):
             self._finish(index, delta, calls)
@@ -167,7 +180,7 @@ class NativeFilter(StreamFilter):
             content = delta.get("content") or []
             delta["content"] = [
                 *thoughts,
-                *([_text(content)] if isinstance(content, str) else content),
+                *([_text_part(content)] if isinstance(content, str) else content),
             ]
         for key in [key for key in self._channels if key[0] == index]:
             rest, name = self._end(key), key[1]
@@ -179,7 +192,7 @@ class NativeFilter(StreamFilter):
                 function = delta.get(name) or {}
                 delta[name] = {**function, "arguments": function.get("arguments", "") + rest}
             elif isinstance(delta.get(name), list):
-                delta[name] = [*delta[name], _text(rest)]
+                delta[name] = [*delta[name], _text_part(rest)]
             else:
                 delta[name] = (delta.get(name) or "") + rest
 
@@ -189,14 +202,14 @@ class NativeFilter(StreamFilter):
             return []
         self._reasoning_choices.remove(index)
         rest = self._end((index, "thinking"))
-        return [{"type": "thinking", "thinking": [_text(rest)]}] if rest else []
+        return [{"type": "thinking", "thinking": [_text_part(rest)]}] if rest else []
 
     def _content(self, content: Any, key: _Key) -> Any:
         """Filters delta content: a string, or a list of text and reasoning parts."""
         if isinstance(content, str):
             thoughts = self._thoughts(key[0]) if content and key[1] == "content" else []
-            output = self._more(key, content)
-            return [*thoughts, _text(output)] if thoughts else output
+            output = self._feed(key, content)
+            return [*thoughts, _text_part(output)] if thoughts else output
         if not isinstance(content, list):
             return None
         return [output for part in content for output in self._part(part, key)]
@@ -205,21 +218,24 @@ class NativeFilter(StreamFilter):
         kind, index = part.get("type"), key[0]
         if kind == "text":
             yield from self._thoughts(index)
-            yield self._piece(part, kind, key)
+            yield self._filter_field(part, kind, key)
         elif kind == "thinking":
             self._reasoning_choices.add(index)
             key, thoughts = (index, kind), part[kind]
             if isinstance(thoughts, str):
-                yield self._piece(part, kind, key)
+                yield self._filter_field(part, kind, key)
             else:
-                yield {**part, kind: [self._piece(thought, "text", key) for thought in thoughts]}
+                yield {
+                    **part,
+                    kind: [self._filter_field(thought, "text", key) for thought in thoughts],
+                }
         else:
             yield {**self._unread(part), "type": kind}
 
-    def _piece(self, data: Json, name: str, key: _Key, json: bool = False) -> Json:
+    def _filter_field(self, data: Json, name: str, key: _Key, json: bool = False) -> Json:
         """Filters an object whose ``name`` field holds a chunk of streamed text."""
         rest = {field: value for field, value in data.items() if field != name}
-        return {**self._whole(rest), name: self._more(key, data.get(name) or "", json)}
+        return {**self._whole(rest), name: self._feed(key, data.get(name) or "", json)}
 
     def _call(self, index: int, call: Json) -> Json:
         function = call.get("function")
@@ -227,23 +243,23 @@ class NativeFilter(StreamFilter):
             return self._unread(call)
         key = index, "call", call.get("index") or 0
         rest = {name: value for name, value in call.items() if name != "function"}
-        return {**self._whole(rest), "function": self._function(function, key)}
+        return {**self._whole(rest), "function": self._filter_function(function, key)}
 
-    def _function(self, function: Json, key: _Key) -> Json:
+    def _filter_function(self, function: Json, key: _Key) -> Json:
         """Filters a function call delta: a chunk of arguments and, if present, the name."""
         if isinstance(function.get("name"), str):
             self._visitor.name(function["name"], "answer")
         if not isinstance(function.get("arguments"), str):
             return self._whole(dict(function))
-        return self._piece(function, "arguments", key, json=True)
+        return self._filter_field(function, "arguments", key, json=True)
 
-    def _message_event(self, event: Json) -> Iterator[Json]:
+    def _filter_message_event(self, event: Json) -> Iterator[Json]:
         """Filters a Messages API event, flushing buffered text before its block ends."""
         kind, index = event["type"], event.get("index")
         delta = event.get("delta") or {}
-        if kind == "content_block_delta" and delta.get("type") not in _COMPLETE:
+        if kind == "content_block_delta" and delta.get("type") not in _SELF_CONTAINED_DELTAS:
             del event["delta"]
-            yield {**self._whole(event), "delta": self._block_delta(index, delta)}
+            yield {**self._whole(event), "delta": self._filter_block_delta(index, delta)}
             return
         ends_block = kind == "content_block_stop" or delta.get("type") == "signature_delta"
         for key in list(self._channels):
@@ -254,26 +270,26 @@ class NativeFilter(StreamFilter):
                     yield {"type": "content_block_delta", "index": key[0], "delta": last}
         yield self._whole(event)
 
-    def _block_delta(self, index: int | None, delta: Json) -> Json:
+    def _filter_block_delta(self, index: int | None, delta: Json) -> Json:
         """Filters a block delta. For unknown types, every string is treated as streamed text."""
         kind = str(delta.get("type"))
-        name = _BLOCK_TEXTS.get(kind)
+        name = _BLOCK_TEXT_FIELDS.get(kind)
         if name is not None:
-            return self._piece(delta, name, (index, kind, name), json=name == "partial_json")
+            return self._filter_field(delta, name, (index, kind, name), json=name == "partial_json")
         texts = [n for n, value in delta.items() if isinstance(value, str) and n != "type"]
         rest = {n: value for n, value in delta.items() if n not in texts and n != "type"}
         names = {self._visitor.name(n, "answer"): delta[n] for n in texts}
-        output = {n: self._more((index, kind, n), text) for n, text in names.items()}
+        output = {n: self._feed((index, kind, n), text) for n, text in names.items()}
         return {"type": kind, **self._unread(rest), **output}
 
-    def _response_event(self, event: Json) -> Iterator[Json]:
+    def _filter_response_event(self, event: Json) -> Iterator[Json]:
         """Filters a Responses API event, flushing buffered text before the full text is sent."""
         kind = str(event["type"])
         prefix, _, suffix = kind.rpartition(".")
         indexes = (event.get(f"{name}_index") for name in ("output", "content", "summary"))
         key = (prefix, *indexes)
         if suffix == "delta" and isinstance(event.get("delta"), str):
-            output = self._more(key, event.pop("delta"), json="arguments" in prefix)
+            output = self._feed(key, event.pop("delta"), json="arguments" in prefix)
             self._latest[key] = event
             yield self._numbered({**self._whole(event), "delta": output})
             return
@@ -293,17 +309,17 @@ class NativeFilter(StreamFilter):
             event["sequence_number"] += self._added
         return event
 
-    def _more(self, key: _Key, text: str, json: bool = False) -> str:
+    def _feed(self, key: _Key, text: str, json: bool = False) -> str:
         """Feeds a chunk to its channel, and returns the text that is safe to send."""
         channel = self._channels.get(key) or self._open(key, json)
-        return self._shown(key, channel, channel.feed(text))
+        return self._record_output(key, channel, channel.feed(text))
 
     def _end(self, key: _Key) -> str:
         """Closes a channel and returns its buffered text."""
         channel = self._channels.pop(key)
-        return self._shown(key, channel, channel.end())
+        return self._record_output(key, channel, channel.end())
 
-    def _shown(self, key: _Key, channel: Channel, text: str) -> str:
+    def _record_output(self, key: _Key, channel: Channel, text: str) -> str:
         self.failure = self.failure or channel.blocked
         if text:
             self._words.append(_to_delta(key, text))
@@ -330,7 +346,7 @@ class NativeFilter(StreamFilter):
         return {name: value for name, value in data.items() if isinstance(value, (int, float))}
 
 
-def _text(text: str) -> Json:
+def _text_part(text: str) -> Json:
     """Wraps a string as a text part, for models that send content as a list."""
     return {"type": "text", "text": text}
 
@@ -346,7 +362,7 @@ def _is_plain(body: Json) -> bool:
         type(delta) is dict
         and len(delta) == 1
         and type(delta.get("content")) is str
-        and choice.keys() <= _PLAIN
+        and choice.keys() <= _PLAIN_CHOICE_FIELDS
         and choice.get("finish_reason") is None
         and not choice.get("logprobs")
     )
@@ -365,7 +381,7 @@ def _strip_finish_reason(parsed: list[Event], natives: list[Native]) -> list[Eve
     return texts
 
 
-def _name(body: Json, event: Native) -> bytes:
+def _event_name(body: Json, event: Native) -> bytes:
     """Returns the SSE event name: the body's ``type``, or the original name if it has none."""
     return str(body["type"]).encode() if "type" in body else event.name
 
@@ -377,7 +393,7 @@ def _to_delta(key: _Key, text: str) -> Event:
     kind = key[0] if isinstance(key[0], str) else key[1]
     # Only chat completions have several choices.
     choice = key[0] if isinstance(key[0], int) and not kind.endswith("_delta") else 0
-    unknown = kind.endswith("_delta") and kind not in _BLOCK_TEXTS
+    unknown = kind.endswith("_delta") and kind not in _BLOCK_TEXT_FIELDS
     if "reasoning" in kind or "thinking" in kind or unknown:
         return ReasoningDelta(text, choice)
     if kind in ("text", "text_delta", "response.output_text"):

@@ -9,34 +9,34 @@ from tondo.genai_gateway.guardrails.detector import Pattern, PatternDetector
 
 # A match next to a letter or digit is part of a longer token and is ignored. Only ASCII
 # counts, because Chinese and Japanese put no spaces around numbers.
-_NOT_BEFORE = r"(?<![A-Za-z0-9])"
-_NOT_AFTER = r"(?![A-Za-z0-9])"
+_WORD_START = r"(?<![A-Za-z0-9])"
+_WORD_END = r"(?![A-Za-z0-9])"
 
 # A list marker may precede a number ("-555-..."), but part of a longer number may not.
-_NOT_HALF = rf"{_NOT_BEFORE}(?<![A-Za-z0-9][.+\-])"
+_NUMBER_START = rf"{_WORD_START}(?<![A-Za-z0-9][.+\-])"
 
 # Domains may have letters of any script. Before the @ only Latin letters count, because Chinese
 # puts no space between a word and an address.
 _LATIN = "A-Za-z\u00c0-\u00d6\u00d8-\u00f6\u00f8-\u024f"
 _USER = rf"[{_LATIN}0-9._%+\-]"
 _EMAIL = re.compile(
-    rf"{_NOT_BEFORE}[{_LATIN}0-9]{_USER}{{0,63}}@(?:[^\W_](?:[\w\-]{{0,61}}[^\W_])?\.){{1,6}}"
-    rf"(?:[{_LATIN}]{{2,24}}|[^\W\x00-\x7f]{{2,24}}){_NOT_AFTER}"
+    rf"{_WORD_START}[{_LATIN}0-9]{_USER}{{0,63}}@(?:[^\W_](?:[\w\-]{{0,61}}[^\W_])?\.){{1,6}}"
+    rf"(?:[{_LATIN}]{{2,24}}|[^\W\x00-\x7f]{{2,24}}){_WORD_END}"
 )
 # Without spaces, in groups as on the card, or digit by digit; other groups are separate numbers.
 _CARD = re.compile(
-    rf"{_NOT_BEFORE}(?:[1-6]\d{{11,18}}|[1-6]\d{{3}}([ \-])(?:\d{{4}}\1\d{{4}}\1\d{{1,7}}"
-    rf"|\d{{6}}\1\d{{4,5}})|(?<!\d[ \-])[1-6](?:[ \-]\d){{11,18}}){_NOT_AFTER}"
+    rf"{_WORD_START}(?:[1-6]\d{{11,18}}|[1-6]\d{{3}}([ \-])(?:\d{{4}}\1\d{{4}}\1\d{{1,7}}"
+    rf"|\d{{6}}\1\d{{4,5}})|(?<!\d[ \-])[1-6](?:[ \-]\d){{11,18}}){_WORD_END}"
 )
-_IBAN = re.compile(rf"{_NOT_BEFORE}[A-Za-z]{{2}}\d{{2}}(?: ?[A-Za-z0-9]){{11,30}}{_NOT_AFTER}")
-_SSN = re.compile(rf"{_NOT_HALF}\d{{3}}([ \-])\d{{2}}\1\d{{4}}(?![A-Za-z0-9\-])")
+_IBAN = re.compile(rf"{_WORD_START}[A-Za-z]{{2}}\d{{2}}(?: ?[A-Za-z0-9]){{11,30}}{_WORD_END}")
+_SSN = re.compile(rf"{_NUMBER_START}\d{{3}}([ \-])\d{{2}}\1\d{{4}}(?![A-Za-z0-9\-])")
 _IPV4 = re.compile(r"(?<![A-Za-z0-9.])(?:\d{1,3}\.){3}\d{1,3}(?![A-Za-z0-9]|\.\d)")
 _IPV6 = re.compile(
     r"(?<![A-Za-z0-9:.])(?:[0-9A-Fa-f]{0,4}:){2,7}[0-9A-Fa-f]{0,4}(?![A-Za-z0-9:]|\.\d)"
 )
 _PHONE = re.compile(
-    rf"(?:{_NOT_BEFORE}(?<!\+)\+[1-9]\d{{0,2}}(?:[ .\-]?\(?\d{{1,5}}\)?){{2,6}}"
-    rf"|{_NOT_HALF}(?:(?:(?:001|1)[ .\-]?)?(?:\(\d{{3}}\) ?|\d{{3}}[ .\-])\d{{3}}[ .\-]\d{{4}}"
+    rf"(?:{_WORD_START}(?<!\+)\+[1-9]\d{{0,2}}(?:[ .\-]?\(?\d{{1,5}}\)?){{2,6}}"
+    rf"|{_NUMBER_START}(?:(?:(?:001|1)[ .\-]?)?(?:\(\d{{3}}\) ?|\d{{3}}[ .\-])\d{{3}}[ .\-]\d{{4}}"
     # In most European countries, national numbers begin with 0. To exclude dates and parts of other
     # numbers, no digits may precede it, and only spaces may separate groups after the area code.
     r"|(?<!\d )(?:\(0[1-9]\d{0,4}\)|0[1-9]\d{0,4})[ \-]?\d{2,8}(?: \d{2,4}){0,4}))"
@@ -72,14 +72,14 @@ def luhn(text: str) -> bool:
     return 12 <= len(digits) <= 19 and (sum(digits[::2]) + sum(doubled)) % 10 == 0
 
 
-def card(text: str) -> bool:
+def is_valid_card(text: str) -> bool:
     """Validates a card number's issuer prefix, length and Luhn checksum."""
     digits = "".join(c for c in text if c.isdigit())
     lengths = next((n for prefix, n in _CARD_LENGTHS if re.match(prefix, digits)), ())
     return len(digits) in lengths and luhn(digits)
 
 
-def iban(text: str) -> bool:
+def is_valid_iban(text: str) -> bool:
     """Checks an IBAN's country-specific length and its checksum (ISO 13616)."""
     compact = text.replace(" ", "").upper()
     if f"{compact[:2]}{len(compact)}" not in _IBANS:
@@ -87,7 +87,7 @@ def iban(text: str) -> bool:
     return int("".join(str(int(c, 36)) for c in compact[4:] + compact[:4])) % 97 == 1
 
 
-def ssn(text: str) -> bool:
+def is_valid_ssn(text: str) -> bool:
     """Validates a US Social Security number against the SSA's 2011 rules."""
     area, group, serial = text[:3], text[4:6], text[7:]
     return area not in ("000", "666") and area < "900" and group != "00" and serial != "0000"
@@ -104,7 +104,7 @@ def ip_address(text: str) -> bool:
     return has_digit and not (ip.is_unspecified or ip.is_loopback)
 
 
-def phone(text: str) -> bool:
+def is_valid_phone(text: str) -> bool:
     """Checks a phone number's length: 7 to 15 digits (E.164), or 9 to 11 in national format."""
     low, high = (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
     return low <= sum(c.isdigit() for c in text.partition("x")[0]) <= high
@@ -112,10 +112,10 @@ def phone(text: str) -> bool:
 
 PATTERNS = {
     "email": Pattern("EMAIL", _EMAIL, "@"),
-    "card": Pattern("CARD", _CARD, "", card),
-    "iban": Pattern("IBAN", _IBAN, "", iban, grouped=True),
-    "ssn": Pattern("SSN", _SSN, "", ssn),
-    "phone": Pattern("PHONE", _PHONE, "", phone, grouped=True),
+    "card": Pattern("CARD", _CARD, "", is_valid_card),
+    "iban": Pattern("IBAN", _IBAN, "", is_valid_iban, grouped=True),
+    "ssn": Pattern("SSN", _SSN, "", is_valid_ssn),
+    "phone": Pattern("PHONE", _PHONE, "", is_valid_phone, grouped=True),
     "ip": Pattern("IP", _IPV4, ".", ip_address),
     "ipv6": Pattern("IP", _IPV6, ":", ip_address),
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from tondo.genai_gateway.guardrails.detector import Detector, Finding, without_overlaps
+from tondo.genai_gateway.guardrails.detector import Detector, Finding, remove_overlaps
 
 _MAX_SPACES = 4
 
@@ -18,9 +18,11 @@ class PhraseDetector(Detector):
         self.longest = max(
             sum(map(len, phrase)) + _MAX_SPACES * (len(phrase) - 1) for phrase in words
         )
-        self._expressions = {_normalize(" ".join(phrase)): _expression(phrase) for phrase in words}
+        self._expressions = {
+            _normalize(" ".join(phrase)): _compile_phrase(phrase) for phrase in words
+        }
         self._prefixes = {p[:n] for p in self._expressions for n in range(len(p) + 1)}
-        starts = sorted({_start(phrase) for phrase in self._expressions})
+        starts = sorted({_prefix_regex(phrase) for phrase in self._expressions})
         self._starts = re.compile("|".join(starts), re.IGNORECASE)
 
     def find(self, text: str) -> list[Finding]:
@@ -28,7 +30,7 @@ class PhraseDetector(Detector):
         folded = _normalize(text)
         candidates = [each for phrase, each in self._expressions.items() if phrase in folded]
         matches = [match for expression in candidates for match in expression.finditer(text)]
-        return without_overlaps([Finding("PHRASE", *match.span()) for match in matches])
+        return remove_overlaps([Finding("PHRASE", *match.span()) for match in matches])
 
     def open_from(self, text: str) -> int:
         # A complete phrase at the end counts too: it may be part of a longer word.
@@ -48,14 +50,14 @@ def _normalize(text: str) -> str:
     return " ".join(text.casefold().replace("i\u0307", "i").split())
 
 
-def _start(phrase: str) -> str:
+def _prefix_regex(phrase: str) -> str:
     """Returns a regex for a phrase's first two characters, or its first at the end of input."""
     before = r"(?<![A-Za-z0-9])" if phrase[0].isascii() and phrase[0].isalnum() else ""
     second = re.escape(phrase[1]) if phrase[1:].strip() and phrase[1] != " " else r"[\s\S]"
     return rf"{before}{re.escape(phrase[0])}(?:{second}|\Z)"
 
 
-def _expression(words: list[str]) -> re.Pattern[str]:
+def _compile_phrase(words: list[str]) -> re.Pattern[str]:
     """Compiles a case-insensitive regex for a phrase, with ASCII word boundaries."""
     first, last = words[0][0], words[-1][-1]
     before = r"(?<![A-Za-z0-9])" if first.isascii() and first.isalnum() else ""

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 import orjson
 
-MARK = "ANONYMIZED"
+PLACEHOLDER_PREFIX = "ANONYMIZED"
 
 
 class Vault:
@@ -22,7 +22,7 @@ class Vault:
     ``mark`` is the placeholder prefix. It must not occur in the conversation itself.
     """
 
-    def __init__(self, mark: str = MARK) -> None:
+    def __init__(self, mark: str = PLACEHOLDER_PREFIX) -> None:
         self._mark = mark
         self._placeholders: dict[tuple[str, str], str] = {}
         self._values: dict[str, str] = {}
@@ -33,10 +33,10 @@ class Vault:
     @classmethod
     def for_text(cls, text: str) -> Vault:
         """Creates a vault whose placeholders do not collide with anything in ``text``."""
-        mark, number = MARK, 1
+        mark, number = PLACEHOLDER_PREFIX, 1
         while mark in text:
             number += 1
-            mark = f"{MARK}{number}X"
+            mark = f"{PLACEHOLDER_PREFIX}{number}X"
         return cls(mark)
 
     def __len__(self) -> int:
@@ -73,12 +73,12 @@ class Vault:
 
     def open_from(self, text: str) -> int:
         """Returns the index where a partial placeholder may start, or ``len(text)``."""
-        start = text.find(MARK[0], max(0, len(text) - self._longest))
+        start = text.find(PLACEHOLDER_PREFIX[0], max(0, len(text) - self._longest))
         while start >= 0:
             tail = text[start:]
             if any(name.startswith(tail) for name in self._values):
                 return start
-            start = text.find(MARK[0], start + 1)
+            start = text.find(PLACEHOLDER_PREFIX[0], start + 1)
         return len(text)
 
     def binding(self) -> tuple[tuple[str, str], ...]:
@@ -93,7 +93,7 @@ class Vault:
         return self._expression
 
 
-class Restorer:
+class PlaceholderRestorer:
     """Restores placeholders in streamed text, buffering any that are split across chunks."""
 
     __slots__ = ("_held", "_restore", "_vault")

@@ -23,7 +23,7 @@ _ACTIONS: dict[str, tuple[Action, ...]] = {
     "phrases": ("refuse", "flag"),
     "topics": ("refuse", "flag"),
 }
-_SIDES: dict[str, tuple[str, ...]] = {
+_DEFAULT_SIDES: dict[str, tuple[str, ...]] = {
     "pii": ("input",),
     "entities": ("input",),
     "secrets": ("input", "output"),
@@ -35,7 +35,7 @@ _SIDES: dict[str, tuple[str, ...]] = {
 _INPUT_ONLY = frozenset({"entities", "injection", "topics"})
 _THRESHOLDS = {"topics": DEFAULT_THRESHOLD}
 _KINDS = {"entities": (ENTITIES, ("person",))}
-_USED_BY = {
+_STEPS_BY_SETTING = {
     "kinds": ("pii", "entities"),
     "phrases": ("phrases",),
     "threshold": ("injection", "topics"),
@@ -109,7 +109,7 @@ def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
     policy = Policy(
         name=name,
         version=fields.integer("version", least=1) or 1,
-        steps=tuple(_step(step, shadow, minilm_folder) for step in fields.each("steps")),
+        steps=tuple(_parse_step(step, shadow, minilm_folder) for step in fields.each("steps")),
         unread="pass" if shadow or unread == "pass" else "refuse",
         check_schema=bool(fields.flag("check_schema")),
     )
@@ -117,14 +117,14 @@ def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
     return policy
 
 
-def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
+def _parse_step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
     kind = fields.text("step")
     if kind not in _ACTIONS:
         raise fields.wrong("step", ", ".join(_ACTIONS), kind)
     action = fields.text("action", _ACTIONS[kind][0])
     if action not in _ACTIONS[kind]:
         raise fields.wrong("action", ", ".join(_ACTIONS[kind]), action)
-    for name, kinds in _USED_BY.items():
+    for name, kinds in _STEPS_BY_SETTING.items():
         if kind not in kinds and fields.data.get(name) is not None:
             _log.warning("%s has no effect on the %s step", fields.place(name), kind)
     is_shadow = bool(fields.flag(SHADOW)) or shadow
@@ -132,11 +132,11 @@ def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
     step = Step(
         kind=kind,  # type: ignore[arg-type]
         action="flag" if is_shadow else action,
-        on=_sides(fields, kind),
-        kinds=_choose(fields, "kinds", *_KINDS.get(kind, (KINDS, KINDS))),
+        on=_parse_sides(fields, kind),
+        kinds=_parse_choices(fields, "kinds", *_KINDS.get(kind, (KINDS, KINDS))),
         phrases=tuple(fields.items("phrases", [])),
         threshold=_THRESHOLDS.get(kind, 0.5) if threshold is None else threshold,
-        topics=_topics(fields) if kind == "topics" else {},
+        topics=_parse_topics(fields) if kind == "topics" else {},
         model=fields.text("model", DEFAULT_MODEL) if kind == "entities" else "",
         minilm_folder=minilm_folder,
     )
@@ -148,8 +148,8 @@ def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
     return step
 
 
-def _sides(fields: Fields, kind: str) -> tuple[str, ...]:
-    sides = _choose(fields, "on", ("input", "output"), _SIDES[kind])
+def _parse_sides(fields: Fields, kind: str) -> tuple[str, ...]:
+    sides = _parse_choices(fields, "on", ("input", "output"), _DEFAULT_SIDES[kind])
     if kind in _INPUT_ONLY and "output" in sides:
         path = fields.place("on")
         message = f"{path}: the {kind} step cannot scan responses"
@@ -160,7 +160,7 @@ def _sides(fields: Fields, kind: str) -> tuple[str, ...]:
     return sides
 
 
-def _topics(fields: Fields) -> dict[str, tuple[str, ...]]:
+def _parse_topics(fields: Fields) -> dict[str, tuple[str, ...]]:
     lists = fields.mapping("topics").items()
     topics = {name: tuple(texts) if isinstance(texts, list) else () for name, texts in lists}
     sentences = [each for examples in topics.values() for each in examples]
@@ -174,7 +174,7 @@ def _topics(fields: Fields) -> dict[str, tuple[str, ...]]:
     return topics
 
 
-def _choose(
+def _parse_choices(
     fields: Fields, name: str, choices: tuple[str, ...], default: tuple[str, ...]
 ) -> tuple[str, ...]:
     values = fields.items(name, list(default))

@@ -37,7 +37,7 @@ _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 MAX_FINDING_LENGTH = 4_096
 # Formats that providers need unchanged; anything else is scanned as text. The shortest images have
 # more bytes than the longest numbers that can be personal data.
-_BYTES = re.compile(r"[A-Za-z0-9+/=_-]{36,}")
+_BASE64 = re.compile(r"[A-Za-z0-9+/=_-]{36,}")
 _MEDIA_URL = re.compile(
     r"data:(?:application|audio|image|video)/[\w.+-]+;base64,[A-Za-z0-9+/=_-]{36,}"
 )
@@ -72,16 +72,18 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
         visitor.name(request.tool_choice.name, "tool_choice")
     visited = {
         "messages": tuple(
-            _message(message, f"{_path_prefix(message)}[{n}]", visitor)
+            _visit_message(message, f"{_path_prefix(message)}[{n}]", visitor)
             for n, message in enumerate(request.messages)
         ),
-        "tools": tuple(_tool(tool, f"tools[{n}]", visitor) for n, tool in enumerate(request.tools)),
-        "output": _output(request.output, visitor),
+        "tools": tuple(
+            _visit_tool(tool, f"tools[{n}]", visitor) for n, tool in enumerate(request.tools)
+        ),
+        "output": _visit_output_format(request.output, visitor),
         "stop": tuple(visitor.text(word, "stop") for word in request.stop),
-        "effort": _effort(request.effort, visitor),
+        "effort": _visit_effort(request.effort, visitor),
         "user": visitor.text(request.user, "user") if request.user else "",
-        "metadata": _extra(request.metadata, "metadata", visitor),
-        "extra": _extra(request.extra, "request", visitor),
+        "metadata": _visit_extra(request.metadata, "metadata", visitor),
+        "extra": _visit_extra(request.extra, "request", visitor),
     }
     return _replace_if_changed(request, visited)
 
@@ -96,7 +98,7 @@ def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
             visitor.unread("token numbers", f"input[{n}]")
             inputs.append(text)
     user = visitor.text(request.user, "user") if request.user else ""
-    extra = _extra(request.extra, "request", visitor)
+    extra = _visit_extra(request.extra, "request", visitor)
     return replace(request, inputs=tuple(inputs), user=user, extra=extra)
 
 
@@ -104,7 +106,7 @@ def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
     """Returns a response with the visitor applied to every string."""
     choices = tuple(
         Choice(
-            _parts(choice.parts, f"choices[{n}]", visitor),
+            _visit_parts(choice.parts, f"choices[{n}]", visitor),
             choice.stop,
             choice.stop_sequence and visitor.text(choice.stop_sequence, f"choices[{n}].stop"),
             choice.reason,
@@ -150,12 +152,12 @@ def change_json_text(text: str, change: JsonChange) -> str:
     except orjson.JSONDecodeError:
         return change(text)
     changed = walk_json(value, change)
-    if changed == value and not _repeats_keys(text):
+    if changed == value and not _has_duplicate_keys(text):
         return text
     return orjson.dumps(changed).decode()
 
 
-def _repeats_keys(text: str) -> bool:
+def _has_duplicate_keys(text: str) -> bool:
     """Checks JSON for duplicate keys, whose earlier values a parser would silently drop."""
     repeated = False
 
@@ -172,13 +174,13 @@ def _path_prefix(message: Message) -> str:
     return "instructions" if message.role in ("system", "developer") else "messages"
 
 
-def _message(message: Message, path: str, visitor: Visitor) -> Message:
-    parts = _parts(message.parts, path, visitor)
-    return Message(message.role, parts, _extra(message.extra, path, visitor))
+def _visit_message(message: Message, path: str, visitor: Visitor) -> Message:
+    parts = _visit_parts(message.parts, path, visitor)
+    return Message(message.role, parts, _visit_extra(message.extra, path, visitor))
 
 
-def _parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, ...]:
-    new_parts = tuple(_part(part, path, visitor) for part in parts)
+def _visit_parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, ...]:
+    new_parts = tuple(_visit_part(part, path, visitor) for part in parts)
     preceding_text = ""
     for part in new_parts:
         if not isinstance(part, Text):
@@ -190,9 +192,9 @@ def _parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, 
     return new_parts
 
 
-def _part(part: Part, path: str, visitor: Visitor) -> Part:
+def _visit_part(part: Part, path: str, visitor: Visitor) -> Part:
     if isinstance(part, Text):
-        extra = _extra(part.extra, path, visitor)
+        extra = _visit_extra(part.extra, path, visitor)
         text = visitor.text(part.text, f"{path}.text")
         return part if text == part.text and extra is part.extra else Text(text, extra)
     if isinstance(part, ToolCall):
@@ -201,12 +203,12 @@ def _part(part: Part, path: str, visitor: Visitor) -> Part:
             visitor.name(part.id, f"{path}.tool.id"),
             visitor.name(part.name, f"{path}.tool.name"),
             change_json_text(part.arguments, change),
-            _extra(part.extra, path, visitor),
+            _visit_extra(part.extra, path, visitor),
         )
     if isinstance(part, ToolResult):
         visitor.name(part.call_id, f"{path}.tool.id")
-        parts = _parts(part.parts, f"{path}.result", visitor)
-        return replace(part, parts=parts, extra=_extra(part.extra, path, visitor))
+        parts = _visit_parts(part.parts, f"{path}.result", visitor)
+        return replace(part, parts=parts, extra=_visit_extra(part.extra, path, visitor))
     if isinstance(part, Reasoning):
         visitor.name(part.signature, f"{path}.reasoning")
         return replace(part, text=visitor.text(part.text, f"{path}.reasoning"))
@@ -225,8 +227,8 @@ def _visit_unscannable(part: Media | Opaque, path: str, visitor: Visitor) -> Par
             media_type=_visit_name_or_text(
                 _MEDIA_TYPE.fullmatch, part.media_type, f"{path}.type", visitor
             ),
-            data=data if not data or _BYTES.fullmatch(data) else visitor.text(data, path),
-            extra=_extra(part.extra, path, visitor),
+            data=data if not data or _BASE64.fullmatch(data) else visitor.text(data, path),
+            extra=_visit_extra(part.extra, path, visitor),
         )
     visitor.unread(str(part.data.get("type", "part")), path)
     change = _bind_path(visitor, path)
@@ -247,14 +249,14 @@ def _visit_name_or_text(
     return visitor.name(value, path) if matches_format(value) else visitor.text(value, path)
 
 
-def _effort(effort: str | None, visitor: Visitor) -> str | None:
+def _visit_effort(effort: str | None, visitor: Visitor) -> str | None:
     """Visits the reasoning effort, treating unknown levels as free text."""
     if not effort or visitor.name(effort, "effort") in EFFORTS:
         return effort
     return visitor.text(effort, "effort")
 
 
-def _tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
+def _visit_tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
     change = _bind_path(visitor, path)
     if isinstance(tool, Opaque):
         return replace(tool, data=walk_json(tool.data, change))
@@ -262,21 +264,21 @@ def _tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
     return replace(
         tool,
         description=change(tool.description),
-        parameters=_extra(tool.parameters, path, visitor),
-        extra=_extra(tool.extra, path, visitor),
+        parameters=_visit_extra(tool.parameters, path, visitor),
+        extra=_visit_extra(tool.extra, path, visitor),
     )
 
 
-def _output(output: OutputFormat | None, visitor: Visitor) -> OutputFormat | None:
+def _visit_output_format(output: OutputFormat | None, visitor: Visitor) -> OutputFormat | None:
     if output is None:
         return None
     visitor.name(output.name, "response_format.name")
-    schema = _extra(output.schema, "response_format", visitor)
+    schema = _visit_extra(output.schema, "response_format", visitor)
     description = visitor.text(output.description, "response_format")
     return replace(output, schema=schema, description=description)
 
 
-def _extra(extra: Extra, path: str, visitor: Visitor) -> Extra:
+def _visit_extra(extra: Extra, path: str, visitor: Visitor) -> Extra:
     return walk_json(dict(extra), _bind_path(visitor, f"{path}.extra")) if extra else extra
 
 

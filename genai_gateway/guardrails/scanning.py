@@ -15,12 +15,12 @@ from tondo.genai_gateway.guardrails.detector import (
 )
 
 # Detectors look back three characters, and each may be a six-character escape sequence.
-_CONTEXT = 18
+_LOOKBEHIND_CHARS = 18
 Replace = Callable[[Finding, str], str]
 _PARTIAL_ESCAPE = re.compile(r"\\(?:u[0-9A-Fa-f]{0,3})?\Z")
 
 
-class Scanner:
+class StreamScanner:
     """Scans streamed text, buffering any tail that could be the start of a finding.
 
     ``replace`` returns the replacement for a finding. If it raises Blocked, the scanner returns the
@@ -44,7 +44,7 @@ class Scanner:
         self._held += text
         window = self._before + self._held
         if _is_clean(window, self._detectors):
-            output, self._held, self._before = self._held, "", window[-_CONTEXT:]
+            output, self._held, self._before = self._held, "", window[-_LOOKBEHIND_CHARS:]
             return output
         return self._release(_safe_prefix_length(self._held, self._detectors))
 
@@ -60,7 +60,7 @@ class Scanner:
                 cut = finding.start - skip
         complete = [f for f in findings if f.end <= cut + skip]
         output = self._replace_findings(window[: cut + skip], complete)[skip:]
-        self._before = window[: cut + skip][-_CONTEXT:]
+        self._before = window[: cut + skip][-_LOOKBEHIND_CHARS:]
         self._held = "" if self.blocked else self._held[cut:]
         return output
 

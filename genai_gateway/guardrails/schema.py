@@ -25,11 +25,11 @@ _PATTERN_KEYWORDS = ("patternProperties", "additionalProperties")
 _MAX_REFERENCES = 10_000
 
 
-class _Steps(threading.local):
+class _ReferenceBudget(threading.local):
     left = 0
 
 
-_steps = _Steps()
+_reference_budget = _ReferenceBudget()
 
 
 def _limit_references(keyword: str) -> Any:
@@ -39,8 +39,8 @@ def _limit_references(keyword: str) -> Any:
     def follow_with_limit(
         validator: Any, reference: Any, instance: Any, schema: Any
     ) -> Iterator[Any]:
-        _steps.left -= 1
-        if _steps.left < 0:
+        _reference_budget.left -= 1
+        if _reference_budget.left < 0:
             raise RecursionError
         yield from follow(validator, reference, instance, schema) or ()
 
@@ -78,7 +78,7 @@ class SchemaCheck:
         """
         if request.output is None:
             return None
-        return cls(without_patterns(dict(request.output.schema)))
+        return cls(strip_patterns(dict(request.output.schema)))
 
     def answer(self, answer: Answer) -> Answer:
         """Validates a complete response and returns it. Raises Blocked."""
@@ -103,7 +103,7 @@ class SchemaCheck:
         return True
 
     def _check(self, text: str) -> None:
-        _steps.left = _MAX_REFERENCES
+        _reference_budget.left = _MAX_REFERENCES
         try:
             self._validator.validate(orjson.loads(text))
         except orjson.JSONDecodeError:
@@ -122,10 +122,10 @@ class SchemaCheck:
             ) from None
 
 
-def without_patterns(schema: Any) -> Any:
+def strip_patterns(schema: Any) -> Any:
     """Recursively strips regex constraints from a schema, including any ``$ref`` targets."""
     if isinstance(schema, list):
-        return [without_patterns(item) for item in schema]
+        return [strip_patterns(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
     excluded = {
@@ -134,7 +134,7 @@ def without_patterns(schema: Any) -> Any:
     }
     # A property may be called "pattern" too, but then its value is a schema, not a string.
     return {
-        name: without_patterns(value)
+        name: strip_patterns(value)
         for name, value in schema.items()
         if name not in excluded and not (name == "pattern" and isinstance(value, str))
     }

@@ -13,7 +13,7 @@ _USER = r"[^\s:@/\"'\\<>{}]"
 _AWS = ("AKIA", "ASIA", "AROA", "AIDA")
 _GITHUB = ("ghp_", "gho_", "ghu_", "ghs_", "ghr_")
 _SLACK = ("xoxa-", "xoxb-", "xoxp-", "xoxr-", "xoxs-")
-_MARKS: tuple[tuple[str, str, str], ...] = (
+_SECRET_FORMATS: tuple[tuple[str, str, str], ...] = (
     *(("AWS_KEY", mark, rf"{mark}[A-Z2-7]{{16}}(?![A-Za-z0-9])") for mark in _AWS),
     *(("GITHUB_TOKEN", mark, rf"{mark}[A-Za-z0-9]{{36,255}}") for mark in _GITHUB),
     ("GITHUB_TOKEN", "github_pat_", r"github_pat_[A-Za-z0-9_]{22,255}"),
@@ -44,20 +44,20 @@ _MARKS: tuple[tuple[str, str, str], ...] = (
 _RANDOM = re.compile(r"[A-Z0-9]")
 
 
-def _is_random(text: str) -> bool:
+def _looks_random(text: str) -> bool:
     """Checks for an uppercase letter or digit, to rule out CSS classes like ``sk-cube-grid``."""
     return _RANDOM.search(text) is not None
 
 
-_VALIDATORS = {"OPENAI_KEY": _is_random}
+_VALIDATORS = {"OPENAI_KEY": _looks_random}
 
 # A secret is one word; only a private key's first line has spaces.
 _OPEN_TAIL = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")
 
 
-_NAMES = sorted({mark for _, mark, _ in _MARKS})
-_ANY_MARK = re.compile("|".join(map(re.escape, _NAMES)))
-_MARK_PREFIXES = {mark[:n] for mark in _NAMES for n in range(1, len(mark))}
+_SECRET_PREFIXES = sorted({mark for _, mark, _ in _SECRET_FORMATS})
+_ANY_MARK = re.compile("|".join(map(re.escape, _SECRET_PREFIXES)))
+_MARK_PREFIXES = {mark[:n] for mark in _SECRET_PREFIXES for n in range(1, len(mark))}
 _PARTIAL_MARK = re.compile(rf"(?:{'|'.join(map(re.escape, sorted(_MARK_PREFIXES)))})\Z")
 # Every mark has one of these characters, after letters only. A text without them can at most end
 # with the beginning of a mark.
@@ -92,6 +92,6 @@ def secrets_detector() -> SecretsDetector:
     """Creates a detector for all supported secret formats."""
     patterns = [
         Pattern(kind, _compile(prefix, expression), prefix, _VALIDATORS.get(kind))
-        for kind, prefix, expression in _MARKS
+        for kind, prefix, expression in _SECRET_FORMATS
     ]
     return SecretsDetector(patterns, None, _OPEN_TAIL)

@@ -22,10 +22,10 @@ from tondo.genai_gateway.guardrails.entities import EntityDetector
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import personal_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
-from tondo.genai_gateway.guardrails.placeholders import Restorer, Vault
+from tondo.genai_gateway.guardrails.placeholders import PlaceholderRestorer, Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
 from tondo.genai_gateway.guardrails.positions import Visitor
-from tondo.genai_gateway.guardrails.scanning import Replace, Scanner
+from tondo.genai_gateway.guardrails.scanning import Replace, StreamScanner
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.secrets import secrets_detector
 from tondo.genai_gateway.guardrails.topics import TopicClassifier
@@ -47,7 +47,7 @@ _SCANNED_FIELDS = {
 # Shorter texts are not cached: scanning them is fast, and caching them would waste memory.
 _MIN_CACHED_LENGTH = 512
 
-Find = Callable[[str], list[Finding]]
+FindFunction = Callable[[str], list[Finding]]
 
 
 class FindingCache:
@@ -57,7 +57,7 @@ class FindingCache:
     threads may scan the same text at the same time.
     """
 
-    def __init__(self, find: Find, most: int = 4_096, min_length: int = 0) -> None:
+    def __init__(self, find: FindFunction, most: int = 4_096, min_length: int = 0) -> None:
         self._find = find
         self._min_length = min_length
         self._max_entries = most
@@ -82,23 +82,23 @@ class FindingCache:
 
 
 @dataclass(frozen=True, slots=True)
-class ReadyStep:
+class CompiledStep:
     """A compiled policy step. Without a ``detector``, it classifies the text as a whole."""
 
     step: Step
-    find: Find
+    find: FindFunction
     detector: Detector | None = None
 
     @classmethod
-    def of(cls, step: Step) -> ReadyStep:
+    def of(cls, step: Step) -> CompiledStep:
         """Compiles a policy step, loading its detector or classifier."""
         if step.kind == "topics":
             classifier = TopicClassifier(step.topics, step.threshold, step.minilm_folder)
             return cls(step, FindingCache(partial(_classify, classifier)))
         if step.kind == "injection":
-            detect = partial(_classify, partial(_injection, threshold=step.threshold))
+            detect = partial(_classify, partial(_detect_injection, threshold=step.threshold))
             return cls(step, FindingCache(detect, min_length=_MIN_CACHED_LENGTH))
-        detector = _detector(step)
+        detector = _create_detector(step)
         min_length = 0 if step.kind == "entities" else _MIN_CACHED_LENGTH
         return cls(
             step, FindingCache(partial(run_detectors, (detector,)), min_length=min_length), detector
@@ -125,11 +125,11 @@ def _classify(classifier: Callable[[str], str], text: str) -> list[Finding]:
     return [Finding(kind, 0, len(text))] if kind else []
 
 
-def _injection(text: str, threshold: float) -> str:
+def _detect_injection(text: str, threshold: float) -> str:
     return "INJECTION" if injection_score(text) >= threshold else ""
 
 
-def _detector(step: Step) -> Detector:
+def _create_detector(step: Step) -> Detector:
     if step.kind == "pii":
         return personal_detector(step.kinds)
     if step.kind == "entities":
@@ -138,7 +138,7 @@ def _detector(step: Step) -> Detector:
 
 
 @dataclass(slots=True)
-class Report:
+class GuardrailReport:
     """Finding counts for one exchange, for the audit log and metrics. Contains no scanned text."""
 
     policy: str
@@ -167,15 +167,15 @@ class Guard:
 
     def __init__(self, policy: Policy) -> None:
         self.policy = policy
-        self.input = tuple(ReadyStep.of(step) for step in policy.on("input"))
-        self.output = tuple(ReadyStep.of(step) for step in policy.on("output"))
+        self.input = tuple(CompiledStep.of(step) for step in policy.on("input"))
+        self.output = tuple(CompiledStep.of(step) for step in policy.on("output"))
         self.slow = any(rule.slow for rule in self.input)
 
 
 class InputVisitor(Visitor):
     """Applies a policy's input steps to each string in a request. Raises Blocked."""
 
-    def __init__(self, guard: Guard, vault: Vault, report: Report) -> None:
+    def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport) -> None:
         self._guard = guard
         self._vault = vault
         self._report = report
@@ -191,7 +191,7 @@ class InputVisitor(Visitor):
     def name(self, text: str, place: str) -> str:
         for rule in self._guard.input:
             if rule.detector is not None and rule.is_conclusive:
-                self._refuse_any(rule.step, run_detectors((rule.detector,), text), place)
+                self._reject_findings(rule.step, run_detectors((rule.detector,), text), place)
         return text
 
     def seam(self, before: str, after: str, place: str) -> None:
@@ -203,7 +203,7 @@ class InputVisitor(Visitor):
             findings = [
                 f for f in run_detectors((rule.detector,), window) if f.start < edge < f.end
             ]
-            self._refuse_any(rule.step, findings, f"{place}, across two parts")
+            self._reject_findings(rule.step, findings, f"{place}, across two parts")
 
     def unread(self, what: str, place: str) -> None:
         self._report.unread[what] += 1
@@ -214,30 +214,30 @@ class InputVisitor(Visitor):
                 "Send only text, or use a model whose policy sets `unread: pass`.",
             )
 
-    def _apply(self, rule: ReadyStep, text: str, path: str) -> str:
+    def _apply(self, rule: CompiledStep, text: str, path: str) -> str:
         step, findings = rule.step, rule.find(text)
         if not findings:
             return text
         for finding in findings:
             self._report.note("input", step, finding.kind)
         if step.action == "refuse":
-            raise _refusal(self._guard.policy, step, findings[0].kind, path)
+            raise _blocked_error(self._guard.policy, step, findings[0].kind, path)
         if step.action == "flag":
             return text
         return replace_findings(text, findings, lambda f, value: self._vault.hide(f.kind, value))
 
-    def _refuse_any(self, step: Step, findings: Iterable[Finding], path: str) -> None:
+    def _reject_findings(self, step: Step, findings: Iterable[Finding], path: str) -> None:
         for finding in findings:
             self._report.note("input", step, finding.kind)
-            raise _refusal(self._guard.policy, step, finding.kind, path)
+            raise _blocked_error(self._guard.policy, step, finding.kind, path)
 
 
 class OutputVisitor(Visitor):
     """Applies a policy's output steps to a complete response and restores placeholders."""
 
-    def __init__(self, guard: Guard, vault: Vault, report: Report) -> None:
+    def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport) -> None:
         self._steps = [
-            (rule.detector, _replacement(guard.policy, rule.step, report, json=False))
+            (rule.detector, _create_replacer(guard.policy, rule.step, report, json=False))
             for rule in guard.output
             if rule.detector is not None
         ]
@@ -264,7 +264,7 @@ class StreamFilter:
     """Base class for stream guardrails. The stream must stop once ``failure`` is set."""
 
     def __init__(
-        self, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None
+        self, guard: Guard, vault: Vault, report: GuardrailReport, check: SchemaCheck | None
     ) -> None:
         self._guard = guard
         self._vault = vault
@@ -292,13 +292,13 @@ class Channel:
 
     __slots__ = ("_restorer", "_scanners", "blocked")
 
-    def __init__(self, guard: Guard, vault: Vault, report: Report, json: bool) -> None:
+    def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport, json: bool) -> None:
         self._scanners = [
-            Scanner((rule.detector,), _replacement(guard.policy, rule.step, report, json))
+            StreamScanner((rule.detector,), _create_replacer(guard.policy, rule.step, report, json))
             for rule in guard.output
             if rule.detector is not None
         ]
-        self._restorer = Restorer(vault, json) if len(vault) else None
+        self._restorer = PlaceholderRestorer(vault, json) if len(vault) else None
         self.blocked: Blocked | None = None
 
     def feed(self, text: str) -> str:
@@ -320,18 +320,18 @@ class Channel:
         return text
 
 
-def _refusal(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
+def _blocked_error(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
     """Builds a Blocked error with the finding's kind and path, but never its text."""
     return Blocked(
         f"the policy {policy.label} refuses {kind} ({step.kind}) in {path}", _HINTS[step.kind]
     )
 
 
-def _replacement(policy: Policy, step: Step, report: Report, json: bool) -> Replace:
+def _create_replacer(policy: Policy, step: Step, report: GuardrailReport, json: bool) -> Replace:
     def replace(finding: Finding, value: str) -> str:
         report.note("output", step, finding.kind)
         if step.action == "refuse":
-            raise _refusal(policy, step, finding.kind, "the answer")
+            raise _blocked_error(policy, step, finding.kind, "the answer")
         if step.action == "flag":
             return value
         # In JSON, digits may be a number, which must remain valid.

@@ -32,7 +32,7 @@ class TopicClassifier:
     def __call__(self, text: str) -> str:
         """Returns the closest topic, or an empty string if none reaches the threshold."""
         best_similarity, best_topic = self._threshold, ""
-        for chunk in _chunks(text):
+        for chunk in _split_into_chunks(text):
             vector = self._model.embed(self._model.tokens(chunk))
             for topic, example in self._examples:
                 similarity = float(vector @ example)
@@ -41,7 +41,7 @@ class TopicClassifier:
         return best_topic
 
 
-def _chunks(text: str) -> Iterator[str]:
+def _split_into_chunks(text: str) -> Iterator[str]:
     """Splits text into overlapping chunks, so that long input is scanned in full."""
     for start in range(0, max(len(text) - _CHUNK_CHARS // 4, 1), _CHUNK_CHARS * 3 // 4):
         yield text[start : start + _CHUNK_CHARS]

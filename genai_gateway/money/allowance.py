@@ -10,10 +10,18 @@ from dataclasses import dataclass
 
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget, Unavailable
-from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Ledger, Line, Meter, Unit
+from tondo.genai_gateway.money.ledger import (
+    Batch,
+    BlockRequest,
+    Grant,
+    Ledger,
+    LedgerEntry,
+    Meter,
+    Unit,
+)
 
-_REPORT_S = 0.05
-_IDLE = 2 * SECOND
+_REPORT_INTERVAL_S = 0.05
+_IDLE_TIMEOUT = 2 * SECOND
 _HEARTBEAT = 5 * SECOND
 _Key = tuple[str, Unit, int]
 
@@ -49,13 +57,13 @@ class Allowance:
         self._replica = replica
         self._clock = clock
         self._blocks: dict[_Key, _Block] = {}
-        self._refilling = asyncio.Lock()
+        self._refill_lock = asyncio.Lock()
         self._number = 0
         self._spent: Counter[_Key] = Counter()
         self._opened: dict[str, Reservation] = {}
         self._closed: list[str] = []
-        self._unsent: Batch | None = None
-        self._reported = 0
+        self._pending_batch: Batch | None = None
+        self._last_report_at = 0
 
     async def reserve(self, request: str, needs: Mapping[Meter, int]) -> Reservation:
         """Reserves quota for a request.
@@ -67,7 +75,7 @@ class Allowance:
         held = [(meter, meter.window(now), need) for meter, need in needs.items()]
         # Other requests may use up the grant during the wait, so refill in a loop.
         while (blocks := self._find_blocks(held)) is None:
-            async with self._refilling:
+            async with self._refill_lock:
                 await self._refill(held, now)
         for block, (_, _, need) in zip(blocks, held, strict=True):
             block.left -= need
@@ -97,7 +105,7 @@ class Allowance:
     async def run(self) -> None:
         """Reports usage to the ledger periodically until canceled."""
         while True:
-            await self._clock.wait(_REPORT_S)
+            await self._clock.wait(_REPORT_INTERVAL_S)
             try:
                 await self.flush()
             except Exception as error:
@@ -105,19 +113,19 @@ class Allowance:
 
     async def flush(self) -> None:
         """Sends pending usage to the ledger. A failed batch is retried on the next call."""
-        if self._unsent is None:
-            self._unsent = self._batch()
-        if self._unsent is None:
+        if self._pending_batch is None:
+            self._pending_batch = self._batch()
+        if self._pending_batch is None:
             return
-        await self._ledger.report(self._replica, self._unsent)
-        self._unsent = None
-        self._reported = self._clock.now()
+        await self._ledger.report(self._replica, self._pending_batch)
+        self._pending_batch = None
+        self._last_report_at = self._clock.now()
 
     async def give_back(self) -> None:
         """Flushes pending usage and releases all unused quota at shutdown."""
         await self.flush()
         for block in self._blocks.values():
-            block.used = -_IDLE
+            block.used = -_IDLE_TIMEOUT
         await self.flush()
 
     def _find_blocks(self, held: list[tuple[Meter, int, int]]) -> list[_Block] | None:
@@ -149,7 +157,7 @@ class Allowance:
             raise Unavailable("the ledger cannot be reached", "Try again shortly.")
         for (meter, window, need), grant in zip(insufficient, grants, strict=True):
             if not grant.amount:
-                raise refusal(meter, need, self._block(meter, window).left + grant.left, now)
+                raise limit_error(meter, need, self._block(meter, window).left + grant.left, now)
 
     async def _request_grants(self, requests: list[BlockRequest], now: int) -> list[Grant] | None:
         """Requests grants and adds them to the blocks. Returns None if the ledger is down."""
@@ -176,42 +184,42 @@ class Allowance:
         now = self._clock.now()
         returned = self._release_idle(now)
         # Most requests finish before the next report, and need no lines.
-        in_flight = {request: _lines(held) for request, held in self._opened.items()}
-        skip_heartbeat = now - self._reported < _HEARTBEAT or not self._blocks
+        in_flight = {request: _reservation_lines(held) for request, held in self._opened.items()}
+        skip_heartbeat = now - self._last_report_at < _HEARTBEAT or not self._blocks
         if skip_heartbeat and not (self._spent or returned or in_flight or self._closed):
             return None
         self._number += 1
         overspend = self._take_overspend()
-        spent = [Line(*key, amount) for key, amount in self._spent.items()]
+        spent = [LedgerEntry(*key, amount) for key, amount in self._spent.items()]
         batch = Batch(self._number, spent, returned, in_flight, self._closed, overspend)
         self._spent, self._closed = Counter(), []
         # A reservation is reported once; the end of its request is reported in ``closed``.
         self._opened = {}
         return batch
 
-    def _take_overspend(self) -> list[Line]:
+    def _take_overspend(self) -> list[LedgerEntry]:
         """Returns the spending that no block covered, and removes it from the block totals."""
-        overspend: list[Line] = []
+        overspend: list[LedgerEntry] = []
         for key, block in self._blocks.items():
             if block.left < 0:
-                overspend.append(Line(*key, -block.left))
+                overspend.append(LedgerEntry(*key, -block.left))
                 self._spent[key] += block.left
                 block.left = 0
         return overspend
 
-    def _release_idle(self, now: int) -> list[Line]:
+    def _release_idle(self, now: int) -> list[LedgerEntry]:
         """Empties idle blocks and returns their unused amounts."""
-        returned: list[Line] = []
+        returned: list[LedgerEntry] = []
         for key, block in list(self._blocks.items()):
-            if now - block.used > _IDLE and block.left > 0:
-                returned.append(Line(*key, block.left))
+            if now - block.used > _IDLE_TIMEOUT and block.left > 0:
+                returned.append(LedgerEntry(*key, block.left))
                 block.left = 0
             if not block.left and now - block.used > 3600 * SECOND:
                 del self._blocks[key]
         return returned
 
 
-def refusal(meter: Meter, need: int, remaining: int, now: int) -> GatewayError:
+def limit_error(meter: Meter, need: int, remaining: int, now: int) -> GatewayError:
     """Builds the error for a request that would exceed a budget or rate limit."""
     wait_s = (meter.window_end(now) - now) / SECOND
     if meter.unit == "usd":
@@ -240,5 +248,7 @@ def _block_size(meter: Meter, need: int) -> int:
     return max(need, meter.limit // 10)
 
 
-def _lines(reservation: Reservation) -> list[Line]:
-    return [Line(meter.account, meter.unit, window, n) for meter, window, n in reservation.held]
+def _reservation_lines(reservation: Reservation) -> list[LedgerEntry]:
+    return [
+        LedgerEntry(meter.account, meter.unit, window, n) for meter, window, n in reservation.held
+    ]

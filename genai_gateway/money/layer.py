@@ -34,7 +34,7 @@ from tondo.genai_gateway.money.prices import USD, Price
 from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens, text_of
 from tondo.genai_gateway.upstreams.routing import Route, Target
 
-PriceOf = Callable[[str, str], Price | None]
+PriceLookup = Callable[[str, str], Price | None]
 """A function that returns the price for (provider, model), or None if it is unknown."""
 _T = TypeVar("_T")
 _Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
@@ -59,7 +59,7 @@ class MeteringLayer:
         self,
         inner: Handler,
         allowance: Allowance,
-        price_of: PriceOf,
+        price_of: PriceLookup,
         projects: Mapping[str, ProjectLimits],
     ) -> None:
         self._inner = inner
@@ -75,7 +75,7 @@ class MeteringLayer:
         applies and the model's price is unknown.
         """
         charge = charge_id(exchange.caller, exchange.id)
-        needs = self._needs_of(exchange)
+        needs = self._chat_quota(exchange)
         if exchange.complete is not None:
             # Check the budget against the partial request before fetching its features.
             reservation = await self._allowance.reserve(f"{charge}/prompt", needs)
@@ -83,11 +83,11 @@ class MeteringLayer:
                 exchange.request = await exchange.complete()
             finally:
                 self._allowance.settle(reservation, _NO_SPEND)
-            needs = self._needs_of(exchange)
+            needs = self._chat_quota(exchange)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs))
         reply = await bill.charge_failures(self._inner(exchange))
         if isinstance(reply, Answer):
-            bill.settle_answer(reply.usage, _length(reply))
+            bill.settle_answer(reply.usage, _response_length(reply))
             return reply
         return _meter_stream(reply, bill)
 
@@ -102,7 +102,7 @@ class MeteringLayer:
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
         """
-        needs = self._needs(exchange.route, self._meters_of(exchange.caller), request)
+        needs = self._needs(exchange.route, self._get_meters(exchange.caller), request)
         charge = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs), request)
         result = await bill.charge_failures(answer())
@@ -111,7 +111,7 @@ class MeteringLayer:
 
     async def count_request(self, request_id: str, caller: Caller) -> None:
         """Counts a free request against the rate limits. Raises Limited if one is exceeded."""
-        needs = {meter: 1 for meter in self._meters_of(caller) if meter.unit == "requests"}
+        needs = {meter: 1 for meter in self._get_meters(caller) if meter.unit == "requests"}
         reservation = await self._allowance.reserve(charge_id(caller, request_id), needs)
         self.settle(reservation, 0, Usage())
 
@@ -122,7 +122,7 @@ class MeteringLayer:
         price = self._price_of(target.provider, target.model)
         return price.of(usage) if price is not None else 0
 
-    def knows_price(self, target: Target | None) -> bool:
+    def has_price(self, target: Target | None) -> bool:
         """Checks whether a price is available for the target model."""
         return target is not None and self._price_of(target.provider, target.model) is not None
 
@@ -131,21 +131,21 @@ class MeteringLayer:
         spent: dict[Unit, int] = {"usd": cost, "requests": 1, "tokens": usage.total}
         return self._allowance.settle(reservation, spent)
 
-    def _needs_of(self, exchange: Exchange) -> dict[Meter, int]:
+    def _chat_quota(self, exchange: Exchange) -> dict[Meter, int]:
         """Returns the amounts to reserve, setting a default ``max_tokens`` if limits apply."""
-        request, meters = exchange.request, self._meters_of(exchange.caller)
+        request, meters = exchange.request, self._get_meters(exchange.caller)
         if meters and request.max_tokens is None:
             bound = exchange.route.max_output_tokens
             request = exchange.request = replace(request, max_tokens=bound)
         return self._needs(exchange.route, meters, request)
 
-    def _meters_of(self, caller: Caller) -> tuple[Meter, ...]:
+    def _get_meters(self, caller: Caller) -> tuple[Meter, ...]:
         meters = self._meters.get(caller)
         if meters is None:
             defaults = self._projects.get(ANY_PROJECT, _NO_LIMITS)
             project = self._projects.get(caller.project, defaults)
-            active = _meters(f"key {caller.key}", caller.limits)
-            active += _meters(f"project {caller.project}", project)
+            active = _create_meters(f"key {caller.key}", caller.limits)
+            active += _create_meters(f"project {caller.project}", project)
             if caller.user and project.user_usd_per_month:
                 limit = round(project.user_usd_per_month * USD)
                 active.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
@@ -157,7 +157,7 @@ class MeteringLayer:
     ) -> dict[Meter, int]:
         if not meters:
             return {}
-        max_input = max_input_tokens(request, _window(route))
+        max_input = max_input_tokens(request, _max_context_window(route))
         max_output = _max_output_tokens(request)
         amounts: dict[Unit, int] = {"requests": 1, "tokens": max_input + max_output, "usd": 0}
         if any(meter.unit == "usd" for meter in meters):
@@ -223,7 +223,7 @@ class _Bill:
             cost(target, reported or Usage(estimated_tokens(self._request)))
             for target, reported in exchange.unpaid
         )
-        exchange.is_priced = self._metered.knows_price(exchange.served)
+        exchange.is_priced = self._metered.has_price(exchange.served)
         exchange.excess_nano_usd = self._metered.settle(
             self._reservation, exchange.cost_nano_usd, usage
         )
@@ -264,7 +264,7 @@ class _Bill:
             self._settle(Usage())
             return
         exchange.served, exchange.estimated = exchange.served or exchange.route.targets[0], True
-        max_input = max_input_tokens(request, _window(exchange.route))
+        max_input = max_input_tokens(request, _max_context_window(exchange.route))
         self._settle(Usage(max_input, _max_output_tokens(request)))
 
 
@@ -289,7 +289,7 @@ async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
         await stream.aclose()  # type: ignore[attr-defined]
 
 
-def _window(route: Route) -> int:
+def _max_context_window(route: Route) -> int:
     """Returns the largest context window among a route's targets, or 0 if any is unknown."""
     windows = [target.context_tokens for target in route.targets]
     return max(windows) if all(windows) else 0
@@ -299,11 +299,11 @@ def _max_output_tokens(request: ChatRequest | EmbeddingRequest) -> int:
     return (request.max_tokens or 0) * request.choices if isinstance(request, ChatRequest) else 0
 
 
-def _length(answer: Answer) -> int:
+def _response_length(answer: Answer) -> int:
     return sum(len(text_of(part)) for choice in answer.choices for part in choice.parts)
 
 
-def _meters(account: str, limits: Limits) -> list[Meter]:
+def _create_meters(account: str, limits: Limits) -> list[Meter]:
     amounts: tuple[tuple[Unit, int], ...] = (
         ("usd", round(limits.usd_per_month * USD)),
         ("requests", limits.requests_per_minute),

@@ -73,7 +73,7 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class LedgerEntry:
     """A ledger entry: an amount for one account, unit and time window."""
 
     account: str
@@ -96,11 +96,11 @@ class Batch:
     """
 
     number: int
-    spent: list[Line] = field(default_factory=list)
-    returned: list[Line] = field(default_factory=list)
-    opened: dict[str, list[Line]] = field(default_factory=dict)
+    spent: list[LedgerEntry] = field(default_factory=list)
+    returned: list[LedgerEntry] = field(default_factory=list)
+    opened: dict[str, list[LedgerEntry]] = field(default_factory=dict)
     closed: list[str] = field(default_factory=list)
-    beyond: list[Line] = field(default_factory=list)
+    beyond: list[LedgerEntry] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)

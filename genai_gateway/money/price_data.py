@@ -9,7 +9,7 @@ from typing import Any
 
 from genai_prices.data_snapshot import get_snapshot
 
-from tondo.genai_gateway.money.prices import Price, nano, price_of
+from tondo.genai_gateway.money.prices import Price, price_of, to_nano_usd_per_token
 
 _FIELDS = {
     "input": "input_mtok",
@@ -67,10 +67,12 @@ def _published_price(base_url: str, model: str) -> Price | None:
 def _price_at(tokens: int, by_kind: Mapping[str, Any], prices: Any) -> Price:
     """Returns the price tier that applies to ``tokens`` input tokens."""
     rates = {
-        name: nano(_value(value, tokens)) for name, value in by_kind.items() if value is not None
+        name: to_nano_usd_per_token(_tier_rate(value, tokens))
+        for name, value in by_kind.items()
+        if value is not None
     }
     request, search = (
-        round(_value(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
+        round(_tier_rate(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
         for name in ("requests_kcount", "web_searches_kcount")
     )
     return price_of(rates, request, search)
@@ -80,7 +82,7 @@ def _tiers(value: Any) -> list[Any]:
     return list(getattr(value, "tiers", ()))
 
 
-def _value(value: Any, tokens: int) -> float:
+def _tier_rate(value: Any, tokens: int) -> float:
     amount = getattr(value, "base", value)
     for tier in _tiers(value):
         if tokens > tier.start:

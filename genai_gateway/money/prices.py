@@ -16,7 +16,7 @@ from tondo.genai_gateway.reading import Fields
 USD = 1_000_000_000
 _log = logging.getLogger("tondo.gateway")
 _MILLION = 1_000_000
-_BASE = {"input", "output", "cached", "cache_written"}
+_BASE_TOKEN_TYPES = {"input", "output", "cached", "cache_written"}
 # Token types that some models price separately, mapped to the base type that includes them.
 _SURCHARGE_BASES = {
     "cache_written_long": "cache_written",
@@ -83,9 +83,12 @@ def read_price(fields: Fields) -> Price:
             _log.warning("%s has no effect because the model is marked as free", fields.place(name))
         return Price()
     numbers = {
-        name: fields.number(f"{name}_usd_per_million") for name in _BASE | _SURCHARGE_BASES.keys()
+        name: fields.number(f"{name}_usd_per_million")
+        for name in _BASE_TOKEN_TYPES | _SURCHARGE_BASES.keys()
     }
-    prices = {name: nano(value) for name, value in numbers.items() if value is not None}
+    prices = {
+        name: to_nano_usd_per_token(value) for name, value in numbers.items() if value is not None
+    }
     for name in ("input", "output"):
         if name not in prices:
             raise fields.missing(f"{name}_usd_per_million")
@@ -115,6 +118,6 @@ def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Pr
     )
 
 
-def nano(usd_per_million: float) -> int:
+def to_nano_usd_per_token(usd_per_million: float) -> int:
     """Converts USD per million tokens to nano-dollars per token, rounding up."""
     return -(-round(usd_per_million * USD) // _MILLION)

@@ -22,7 +22,14 @@ from redis.exceptions import RedisClusterException, RedisError, ResponseError
 
 from tondo.genai_gateway.clock import Clock
 from tondo.genai_gateway.errors import ConfigurationError, Unavailable
-from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Line
+from tondo.genai_gateway.money.ledger import (
+    Balance,
+    Batch,
+    BlockRequest,
+    Grant,
+    Ledger,
+    LedgerEntry,
+)
 
 _SEPARATOR = "\x1f"
 # The rules exist twice, here and in sqlite.py; one test drives both through the same races,
@@ -199,7 +206,7 @@ class RedisLedger(Ledger):
     def __init__(self, config: RedisLedgerConfig, clock: Clock | None = None) -> None:
         self._clock = clock
         self._place = config
-        self._client = _client(redis.asyncio.Redis, config)
+        self._client = _create_client(redis.asyncio.Redis, config)
         self._cluster: Any = None
         self._is_detected = False
         self._script: Any = self._client.register_script(_SCRIPT)
@@ -213,17 +220,19 @@ class RedisLedger(Ledger):
             await self._cluster.aclose()
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        results = await self._run("grant", replica, [_ask_fields(ask) for ask in asks])
+        results = await self._run("grant", replica, [_encode_request(ask) for ask in asks])
         return [Grant(int(amount), int(left)) for amount, left in results]
 
     async def report(self, replica: str, batch: Batch) -> None:
         payload = {
             "number": str(batch.number),
-            "spent": _lines(batch.spent),
-            "returned": _lines(batch.returned),
-            "opened": [[request, _lines(lines)] for request, lines in batch.opened.items()],
+            "spent": _encode_entries(batch.spent),
+            "returned": _encode_entries(batch.returned),
+            "opened": [
+                [request, _encode_entries(lines)] for request, lines in batch.opened.items()
+            ],
             "closed": batch.closed,
-            "beyond": _lines(batch.beyond),
+            "beyond": _encode_entries(batch.beyond),
         }
         await self._run("report", replica, payload)
 
@@ -256,11 +265,11 @@ class RedisLedger(Ledger):
         with suppress(ResponseError):  # the Redis user may lack permission to run INFO
             info = await self._client.info("cluster")
             if info.get("cluster_enabled") and self._cluster is None:
-                self._cluster = _client(redis.asyncio.RedisCluster, self._place)
+                self._cluster = _create_client(redis.asyncio.RedisCluster, self._place)
         self._is_detected = True
 
 
-def _client(client_class: Any, config: RedisLedgerConfig) -> Any:
+def _create_client(client_class: Any, config: RedisLedgerConfig) -> Any:
     try:
         file = config.password_file
         password = Path(file).read_text().strip() if file else None
@@ -280,15 +289,17 @@ def _client(client_class: Any, config: RedisLedgerConfig) -> Any:
         ) from None
 
 
-def _key(account: str, unit: str, window: int) -> str:
+def _account_key(account: str, unit: str, window: int) -> str:
     return _SEPARATOR.join((account, unit, str(window)))
 
 
-def _ask_fields(request: BlockRequest) -> list[str]:
+def _encode_request(request: BlockRequest) -> list[str]:
     meter = request.meter
-    key = _key(meter.account, meter.unit, request.window)
+    key = _account_key(meter.account, meter.unit, request.window)
     return [key, *map(str, (meter.limit, request.need, request.want))]
 
 
-def _lines(lines: Sequence[Line]) -> list[list[str]]:
-    return [[_key(line.account, line.unit, line.window), str(line.amount)] for line in lines]
+def _encode_entries(lines: Sequence[LedgerEntry]) -> list[list[str]]:
+    return [
+        [_account_key(line.account, line.unit, line.window), str(line.amount)] for line in lines
+    ]

@@ -9,7 +9,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tondo.genai_gateway.clock import MINUTE, SECOND, Clock
-from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Line
+from tondo.genai_gateway.money.ledger import (
+    Balance,
+    Batch,
+    BlockRequest,
+    Grant,
+    Ledger,
+    LedgerEntry,
+)
 
 LEASE = 15 * SECOND
 
@@ -58,7 +65,7 @@ class SqliteLedger(Ledger):
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         with self._transaction() as now:
-            self._see(replica, now)
+            self._record_heartbeat(replica, now)
             self._expire(now)
             return [self._grant(replica, request) for request in asks]
 
@@ -75,7 +82,7 @@ class SqliteLedger(Ledger):
             for line in batch.returned:
                 self._take(replica, line)
             self._open(replica, batch.opened)
-            self._see(replica, now, batch.number)
+            self._record_heartbeat(replica, now, batch.number)
             self._expire(now)
 
     async def balances(self) -> list[Balance]:
@@ -99,7 +106,7 @@ class SqliteLedger(Ledger):
         remaining = meter.limit - self._used(key)
         amount = min(request.want, remaining) if remaining >= request.need else 0
         if amount > 0:
-            self._give(replica, Line(*key, amount))
+            self._credit_block(replica, LedgerEntry(*key, amount))
         return Grant(max(amount, 0), remaining - max(amount, 0))
 
     def _used(self, key: tuple[str, str, int]) -> int:
@@ -108,14 +115,14 @@ class SqliteLedger(Ledger):
         held = self._db.execute(f"SELECT COALESCE(SUM(amount), 0) FROM block {where}", key)
         return int(settled) + int(held.fetchone()[0])
 
-    def _give(self, replica: str, line: Line) -> None:
+    def _credit_block(self, replica: str, line: LedgerEntry) -> None:
         self._db.execute(
             "INSERT INTO block VALUES (?, ?, ?, ?, ?)"
             " ON CONFLICT DO UPDATE SET amount = amount + excluded.amount",
             (replica, line.account, line.unit, line.window, line.amount),
         )
 
-    def _take(self, replica: str, line: Line) -> int:
+    def _take(self, replica: str, line: LedgerEntry) -> int:
         """Deducts up to ``line.amount`` from a replica's block. Returns the amount deducted."""
         key = (replica, line.account, line.unit, line.window)
         where = "WHERE replica = ? AND account = ? AND unit = ? AND window = ?"
@@ -127,14 +134,14 @@ class SqliteLedger(Ledger):
         self._db.execute(f"DELETE FROM block {where} AND amount = 0", key)
         return amount
 
-    def _settle(self, line: Line, amount: int) -> None:
+    def _settle(self, line: LedgerEntry, amount: int) -> None:
         self._db.execute(
             "UPDATE account SET settled = settled + ?"
             " WHERE account = ? AND unit = ? AND window = ?",
             (amount, line.account, line.unit, line.window),
         )
 
-    def _open(self, replica: str, opened: dict[str, list[Line]]) -> None:
+    def _open(self, replica: str, opened: dict[str, list[LedgerEntry]]) -> None:
         rows = [
             (replica, request, line.account, line.unit, line.window, line.amount)
             for request, lines in opened.items()
@@ -152,11 +159,11 @@ class SqliteLedger(Ledger):
             (request,),
         ).fetchall()
         for owner, *rest in abandoned:
-            line = Line(*rest)
+            line = LedgerEntry(*rest)
             self._settle(line, -line.amount)
             # The replica was not dead after all: it gets its block back.
             if owner == replica:
-                self._give(replica, line)
+                self._credit_block(replica, line)
         self._db.execute("DELETE FROM abandoned WHERE request = ?", (request,))
 
     def _expire(self, now: int) -> None:
@@ -183,7 +190,7 @@ class SqliteLedger(Ledger):
             "SELECT request, account, unit, window, amount FROM open WHERE replica = ?", (replica,)
         ).fetchall()
         for request, *rest in rows:
-            line = Line(*rest)
+            line = LedgerEntry(*rest)
             amount = self._take(replica, line)
             if self._is_closed(request):
                 continue
@@ -202,7 +209,7 @@ class SqliteLedger(Ledger):
         row = self._db.execute("SELECT batch FROM replica WHERE name = ?", (replica,)).fetchone()
         return row is None or number > row[0]
 
-    def _see(self, replica: str, now: int, batch: int = 0) -> None:
+    def _record_heartbeat(self, replica: str, now: int, batch: int = 0) -> None:
         self._db.execute(
             "INSERT INTO replica VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET"
             " seen = excluded.seen, batch = MAX(batch, excluded.batch)",

@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 _TOKENS_PER_MESSAGE = 16
 _TOKENS_PER_TOOL = 64
 # More than any image costs by the providers' published formulas.
-TOKENS_PER_MEDIUM = 6_000
+TOKENS_PER_MEDIA_ITEM = 6_000
 _BYTES_PER_TOKEN = 4
 _WORDS = re.compile(r"[A-Za-z ]+")
 _LETTERS_PER_TOKEN, _TOKENS_PER_SYMBOL = 4, 0.8
 # Fields of schema-specific parts that embed or reference a file.
-_FILE = frozenset({"file_data", "file_id", "file_url"})
+_FILE_FIELDS = frozenset({"file_data", "file_id", "file_url"})
 
 
 def text_of(part: Part) -> str:
@@ -80,10 +80,12 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
     If ``tokenizer`` is set, it is used to count chat text instead of the default heuristic.
     """
     if isinstance(request, RerankRequest):
-        query, *documents = (likely_tokens(str(text)) for text in request.inputs)
+        query, *documents = (estimate_string_tokens(str(text)) for text in request.inputs)
         return query * len(documents) + sum(documents)
     if isinstance(request, EmbeddingRequest):
-        return sum(likely_tokens(i) if isinstance(i, str) else len(i) for i in request.inputs)
+        return sum(
+            estimate_string_tokens(i) if isinstance(i, str) else len(i) for i in request.inputs
+        )
     return (
         estimate_text_tokens(request, tokenizer)
         + _max_media_tokens(_split_parts(request)[1]) // _BYTES_PER_TOKEN
@@ -95,7 +97,7 @@ def estimate_text_tokens(request: ChatRequest, tokenizer: str = "") -> int:
     texts = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
     overhead = 4 * len(request.messages)
     if not tokenizer:
-        return sum(map(likely_tokens, texts)) + overhead
+        return sum(map(estimate_string_tokens, texts)) + overhead
     encoded = open_tokenizer(tokenizer).encode_batch_fast(texts, add_special_tokens=False)
     return sum(map(len, encoded)) + overhead
 
@@ -119,7 +121,7 @@ def open_tokenizer(name: str) -> Tokenizer:
     return tokenizer
 
 
-def likely_tokens(text: str) -> int:
+def estimate_string_tokens(text: str) -> int:
     """Estimates a string's tokens: 0.25 per ASCII letter or space, 0.8 per other character.
 
     The usual rule of four bytes per token can undercount JSON by more than half.
@@ -144,7 +146,7 @@ def _split_parts(request: ChatRequest) -> tuple[list[Part], list[Media]]:
 def _extract_file(data: Json) -> Media | None:
     """Returns the image or document in a schema-specific part, or None if it has no file."""
     source = data.get("source") or data.get("file") or data
-    if not isinstance(source, dict) or _FILE.isdisjoint(source):
+    if not isinstance(source, dict) or _FILE_FIELDS.isdisjoint(source):
         return None
     kind: Literal["image", "document"] = "image" if "image" in str(data.get("type")) else "document"
     file = source.get("file_data")
@@ -168,10 +170,10 @@ def _max_item_tokens(item: Media, window: int) -> int:
     """
     overhead = len(item.url) + (len(orjson.dumps(dict(item.extra))) if item.extra else 0)
     if item.kind != "document":
-        return TOKENS_PER_MEDIUM + overhead
+        return TOKENS_PER_MEDIA_ITEM + overhead
     if not item.data:
-        return (window or TOKENS_PER_MEDIUM) + overhead
-    return TOKENS_PER_MEDIUM + len(item.data) // _BYTES_PER_TOKEN + overhead
+        return (window or TOKENS_PER_MEDIA_ITEM) + overhead
+    return TOKENS_PER_MEDIA_ITEM + len(item.data) // _BYTES_PER_TOKEN + overhead
 
 
 def _tool_text(tool: Tool | Opaque) -> str:

@@ -22,7 +22,7 @@ from tondo.genai_gateway.conversation import (
     Json,
 )
 from tondo.genai_gateway.errors import BadRequest, Unavailable, UpstreamFailed
-from tondo.genai_gateway.exchange import Complete
+from tondo.genai_gateway.exchange import RequestCompleter
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import Lookup, PromptTemplate
@@ -33,7 +33,7 @@ from tondo.genai_gateway.upstreams.connection import HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import Secret
 
 _TIMEOUT_S = 5.0
-_BLANK = ChatRequest("", "", ())
+_EMPTY_REQUEST = ChatRequest("", "", ())
 _DUMMY_INPUTS = {OPENAI_RESPONSES: ("input", ".")}
 _DUMMY_MESSAGE = ("messages", [{"role": "user", "content": "."}])
 
@@ -62,7 +62,7 @@ class HttpFeatures:
             async with asyncio.timeout(_TIMEOUT_S):
                 status, data = await self._post(url, body)
         except (UpstreamFailed, TimeoutError, orjson.JSONDecodeError) as error:
-            raise _unavailable(service, type(error).__name__) from None
+            raise _unavailable_error(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
                 f"the feature service {service} rejected the keys: {data.get('detail', '')}",
@@ -70,11 +70,11 @@ class HttpFeatures:
                 "prompt.variables",
             )
         if status != 200:
-            raise _unavailable(service, f"status {status}")
+            raise _unavailable_error(service, f"status {status}")
         try:
             values: Mapping[str, Any] = data["rows"][0]["values"]
         except (KeyError, IndexError, TypeError):
-            raise _unavailable(service, "unexpected response") from None
+            raise _unavailable_error(service, "unexpected response") from None
         return values
 
     async def _post(self, url: str, body: bytes) -> tuple[int, Any]:
@@ -85,7 +85,7 @@ class HttpFeatures:
             response.close()
 
 
-def _unavailable(service: str, reason: str) -> Unavailable:
+def _unavailable_error(service: str, reason: str) -> Unavailable:
     return Unavailable(
         f"the features of {service} are unavailable ({reason})",
         "Retry, or pass the feature values in prompt.variables.",
@@ -101,7 +101,7 @@ class PromptCall:
 
     request: ChatRequest
     prompt: str
-    complete: Complete | None = None
+    complete: RequestCompleter | None = None
 
 
 class StoredPrompts:
@@ -119,15 +119,15 @@ class StoredPrompts:
         """
         call = Fields(body["prompt"], "prompt")
         project = None if caller.is_everywhere else caller.project
-        template = self._store.get(call.text("id"), _version(call), project)
+        template = self._store.get(call.text("id"), _parse_version(call), project)
         variables = call.mapping("variables", {})
         call.done()
-        values, lookup = _values(template, variables), template.lookup
+        values, lookup = _template_values(template, variables), template.lookup
         missing = {n: ref for n, ref in template.features.items() if values.get(n) is None}
 
         def fill(features: Mapping[str, Any], later: Container[str] = ()) -> ChatRequest:
             stored = ChatSurface().read(template.fill({**values, **features}, later))
-            return _join(stored, _without_prompt(surface, body, stored))
+            return _merge_requests(stored, _parse_overrides(surface, body, stored))
 
         if lookup is None or not missing:
             return PromptCall(fill({}), template.label)
@@ -151,13 +151,13 @@ class StoredPrompts:
         return await self._features.values(lookup.service, entities, request)
 
 
-def _values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:
+def _template_values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the prompt's variable values, omitting those used only as feature lookup keys."""
     keys = {*template.takes} - {variable.name for variable in template.variables}
     return {name: value for name, value in variables.items() if name not in keys}
 
 
-def _version(call: Fields) -> int | str:
+def _parse_version(call: Fields) -> int | str:
     """Parses the requested version number or label. Returns 0 if none was given."""
     version = call.any("version")
     if version is None:
@@ -169,7 +169,7 @@ def _version(call: Fields) -> int | str:
     return int(version)
 
 
-def _without_prompt(surface: Surface, body: Json, stored: ChatRequest) -> ChatRequest:
+def _parse_overrides(surface: Surface, body: Json, stored: ChatRequest) -> ChatRequest:
     """Parses a request without its ``prompt`` field. Messages and model are optional."""
     input_field, dummy = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
     has_input = bool(body.get(input_field))
@@ -179,7 +179,7 @@ def _without_prompt(surface: Surface, body: Json, stored: ChatRequest) -> ChatRe
     return request if has_input else replace(request, messages=request.messages[:-1])
 
 
-def _join(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
+def _merge_requests(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
     """Merges a request's settings and messages into the stored prompt."""
     if stored.extra and request.schema != OPENAI_CHAT:
         extra = ", ".join(stored.extra)
@@ -189,7 +189,9 @@ def _join(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
             "prompt",
         )
     names = [field.name for field in fields_of(ChatRequest) if field.name != "messages"]
-    settings = {n: getattr(request, n) for n in names if getattr(request, n) != getattr(_BLANK, n)}
+    settings = {
+        n: getattr(request, n) for n in names if getattr(request, n) != getattr(_EMPTY_REQUEST, n)
+    }
     # Extra fields are merged one by one.
     settings["extra"] = {**stored.extra, **request.extra}
     settings["metadata"] = {**stored.metadata, **request.metadata}

@@ -22,7 +22,7 @@ _MAX_CONCURRENCY = 8
 _RESAMPLES = 2_000
 _NUMBER = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
 # As in 7/10 or 7 out of 10.
-_OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
+_OUT_OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
 
 SendChat = Callable[[Json], Awaitable[str]]
 """A function that sends a chat request and returns the response text."""
@@ -77,7 +77,7 @@ def judged_by(ask: SendChat, model: str, rubric: str) -> Grader:
         data = orjson.dumps({**context, "answer": answer}).decode()
         messages = [{"role": "system", "content": system}, {"role": "user", "content": data}]
         reply = await ask({"model": model, "messages": messages, "temperature": 0})
-        numbers = [float(number) for number in _NUMBER.findall(_OF_TEN.sub("", reply))]
+        numbers = [float(number) for number in _NUMBER.findall(_OUT_OF_TEN.sub("", reply))]
         if not numbers or numbers[-1] > 10:
             raise BadRequest(f"the judge's reply has no grade: {reply[:200]!r}")
         return Grade(numbers[-1] / 10, reply.strip())

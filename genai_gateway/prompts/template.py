@@ -120,7 +120,7 @@ class PromptTemplate:
                     f"variables.{name}",
                 )
         texts = {
-            v.name: "" if v.name in later else v.written(self._value(v, values))
+            v.name: "" if v.name in later else v.written(self._resolve_value(v, values))
             for v in self.variables
         }
         messages = [
@@ -129,7 +129,7 @@ class PromptTemplate:
         ]
         return {**self.settings, "model": self.model, "messages": messages}
 
-    def _value(self, variable: Variable, values: Mapping[str, Any]) -> Any:
+    def _resolve_value(self, variable: Variable, values: Mapping[str, Any]) -> Any:
         value = values.get(variable.name, variable.default)
         if value is None:
             raise BadRequest(

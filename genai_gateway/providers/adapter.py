@@ -155,7 +155,7 @@ def call_id(id_: str | None) -> str:
     return id_ or f"call_{uuid4().hex}"
 
 
-def call_input(call: ToolCall) -> Json:
+def parse_tool_arguments(call: ToolCall) -> Json:
     """Parses a tool call's arguments. Raises CannotTranslate if they are not a JSON object."""
     try:
         data = orjson.loads(call.arguments or "{}")
@@ -181,13 +181,13 @@ def strip_signature(extra: Extra) -> Extra:
     return {name: value for name, value in extra.items() if name != _SIGNATURE}
 
 
-def is_sealed(part: Part) -> TypeGuard[Opaque]:
+def is_encrypted_reasoning(part: Part) -> TypeGuard[Opaque]:
     """Returns whether a part is encrypted reasoning that only its provider can read."""
     kinds = ("reasoning", "redacted_thinking")
     return isinstance(part, Opaque) and part.data.get("type") in kinds
 
 
-def client_document(
+def passthrough_body(
     request: ChatRequest, schema: str, is_foreign: Callable[[Part], bool]
 ) -> Json | None:
     """Returns a copy of the client's request body, for a provider that uses the same schema.
@@ -200,7 +200,7 @@ def client_document(
     return dict(request.document)
 
 
-def split(messages: tuple[Message, ...]) -> tuple[list[Message], list[Message]]:
+def split_system_messages(messages: tuple[Message, ...]) -> tuple[list[Message], list[Message]]:
     """Splits messages into the leading system messages and the rest."""
     rest = list(messages)
     system: list[Message] = []
@@ -259,7 +259,7 @@ class FieldFilter:
 
     def opaque(self, part: Opaque) -> None:
         """Drops encrypted reasoning. Raises CannotTranslate for any other opaque part."""
-        if not is_sealed(part):
+        if not is_encrypted_reasoning(part):
             raise self.unsupported(str(part.data.get("type")))
         self.ignore("reasoning", part)
 

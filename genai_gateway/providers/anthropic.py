@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.genai_gateway.citations import is_translated, pages_in, strip_citations
+from tondo.genai_gateway.citations import is_translated, parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     NOTHING,
@@ -47,10 +47,10 @@ from tondo.genai_gateway.providers.adapter import (
     Call,
     FieldFilter,
     StreamReader,
-    call_input,
-    client_document,
     is_signed_by_google,
-    split,
+    parse_tool_arguments,
+    passthrough_body,
+    split_system_messages,
     strip_signature,
     without_none,
 )
@@ -86,24 +86,24 @@ class AnthropicAdapter(Adapter):
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         field_filter = FieldFilter(self.name, request.schema == ANTHROPIC)
-        body = client_document(request, ANTHROPIC, _is_foreign)
+        body = passthrough_body(request, ANTHROPIC, _is_foreign)
         if body is None:
-            body = _body(request, field_filter)
+            body = _build_body(request, field_filter)
         body.pop(BETA, None)
         body["model"] = model
         max_tokens = request.max_tokens
         body["max_tokens"] = _MAX_TOKENS if max_tokens is None else max_tokens
         if request.stream:
             body["stream"] = True
-        return Call("/v1/messages", body, _betas(request), field_filter.ignored)
+        return Call("/v1/messages", body, _beta_headers(request), field_filter.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        body = _body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
+        body = _build_body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
             "model": model
         }
         names = ("model", "messages", "system", "tools", "tool_choice", "thinking")
         count_body = {name: body[name] for name in names if name in body}
-        return Call("/v1/messages/count_tokens", count_body, _betas(request))
+        return Call("/v1/messages/count_tokens", count_body, _beta_headers(request))
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("type") == "error":
@@ -144,30 +144,30 @@ class VertexClaude(AnthropicAdapter):
         return replace(call, path="/count-tokens:rawPredict", body=body)
 
 
-def _body(request: ChatRequest, field_filter: FieldFilter) -> Json:
+def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
     field_filter.refuse("n", request.choices > 1)
     field_filter.refuse("a temperature above 1", (request.temperature or 0) > 1)
     field_filter.ignore("seed", request.seed is not None)
     field_filter.ignore("metadata", bool(request.metadata))
-    system, messages = split(request.messages)
+    system, messages = split_system_messages(request.messages)
     extra = dict(field_filter.extra(request.extra))
     extra.pop(BETA, None)
     user = {"user_id": request.user} if request.user else {}
     budget = request.thinking_budget
     settings: Json = {
-        "system": _system(system, field_filter),
+        "system": _encode_system(system, field_filter),
         "temperature": request.temperature,
         "top_p": request.top_p,
         "top_k": request.top_k,
         "stop_sequences": list(request.stop) or None,
-        "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
-        "tool_choice": _tool_choice(request),
+        "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
+        "tool_choice": _encode_tool_choice(request),
         "thinking": None if budget is None else {"type": "enabled", "budget_tokens": budget},
         "output_config": _output_config(request, extra.pop("output_config", {}), field_filter)
         or None,
         "metadata": {**extra.pop("metadata", {}), **user} or None,
     }
-    return {**extra, "messages": _messages(messages, field_filter), **without_none(settings)}
+    return {**extra, "messages": _encode_messages(messages, field_filter), **without_none(settings)}
 
 
 def _is_foreign(part: Part) -> bool:
@@ -180,7 +180,7 @@ def _is_foreign(part: Part) -> bool:
     return is_signed_by_google(part) or (isinstance(part, Reasoning) and not part.signature)
 
 
-def _betas(request: ChatRequest) -> dict[str, str]:
+def _beta_headers(request: ChatRequest) -> dict[str, str]:
     """Builds the ``anthropic-beta`` header. Raises CannotTranslate if the value is malformed.
 
     The value can also come from the request body, so it is validated to prevent header injection.
@@ -195,14 +195,14 @@ def _betas(request: ChatRequest) -> dict[str, str]:
     return {BETA: betas}
 
 
-def _system(messages: list[Message], field_filter: FieldFilter) -> str | list[Json] | None:
+def _encode_system(messages: list[Message], field_filter: FieldFilter) -> str | list[Json] | None:
     for message in messages:
         field_filter.extra(message.extra)
     parts = tuple(part for message in messages for part in message.parts)
-    return _content(parts, field_filter) if parts else None
+    return _encode_content(parts, field_filter) if parts else None
 
 
-def _messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
+def _encode_messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     """Merges consecutive messages of the same role; tool results come first."""
     merged: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
@@ -213,21 +213,21 @@ def _messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
                 field_filter.ignore("name", field_filter.extra(message.extra))
         parts = tuple(part for message in turns for part in message.parts)
         ordered = tuple(sorted(parts, key=lambda part: not isinstance(part, ToolResult)))
-        content = _content(ordered if role == "user" else parts, field_filter)
+        content = _encode_content(ordered if role == "user" else parts, field_filter)
         merged.append({**extra, "role": role, "content": content})
     return merged
 
 
-def _content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
+def _encode_content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
-    blocks = [block for part in parts if (block := _block(part, field_filter)) is not None]
+    blocks = [block for part in parts if (block := _encode_block(part, field_filter)) is not None]
     if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
         text: str = blocks[0]["text"]
         return text
     return blocks
 
 
-def _block(part: Part, field_filter: FieldFilter) -> Json | None:
+def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
         keep_citations = field_filter.same_schema and not is_translated(part.extra)
         extra = field_filter.extra(part.extra if keep_citations else strip_citations(part.extra))
@@ -242,12 +242,12 @@ def _block(part: Part, field_filter: FieldFilter) -> Json | None:
             "type": "tool_use",
             "id": part.id,
             "name": part.name,
-            "input": call_input(part),
+            "input": parse_tool_arguments(part),
         }
     if isinstance(part, ToolResult):
-        return _tool_result(part, field_filter)
+        return _encode_tool_result(part, field_filter)
     if isinstance(part, Media):
-        return _media(part, field_filter)
+        return _encode_media(part, field_filter)
     return _reasoning_or_opaque_block(part, field_filter)
 
 
@@ -262,20 +262,20 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
     return None
 
 
-def _tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
+def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
     block: Json = {
         **field_filter.extra(result.extra),
         "type": "tool_result",
         "tool_use_id": result.call_id,
     }
     if result.parts:
-        block["content"] = _content(result.parts, field_filter)
+        block["content"] = _encode_content(result.parts, field_filter)
     if result.failed:
         block["is_error"] = True
     return block
 
 
-def _media(media: Media, field_filter: FieldFilter) -> Json:
+def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if media.kind == "audio":
         raise field_filter.unsupported("input_audio")
     extra = dict(media.extra)
@@ -289,7 +289,7 @@ def _media(media: Media, field_filter: FieldFilter) -> Json:
     return {**extra, "type": media.kind, "source": source}
 
 
-def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
+def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return field_filter.tool(tool, ANTHROPIC)
     data: Json = {**field_filter.extra(tool.extra), "name": tool.name}
@@ -301,7 +301,7 @@ def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     return data
 
 
-def _tool_choice(request: ChatRequest) -> Json | None:
+def _encode_tool_choice(request: ChatRequest) -> Json | None:
     choice, parallel = request.tool_choice, request.parallel_tools
     if choice is None and (parallel is None or not request.tools):
         return None
@@ -344,7 +344,7 @@ class AnthropicReader(StreamReader):
         self._usage: Json = {}
         self._tools: dict[int, int] = {}
         self._without_input: set[int] = set()
-        self._cited: set[int] = set()
+        self._cited_blocks: set[int] = set()
         self._unknown: set[int] = set()
         self._citations: list[Json] = []
         self._block_starts = self._length = 0
@@ -388,7 +388,7 @@ class AnthropicReader(StreamReader):
         """Starts a text block. A block with citations is also forwarded in its native form."""
         self._block_starts = self._length
         if block.get("citations") is not None:
-            self._cited.add(body["index"])
+            self._cited_blocks.add(body["index"])
             yield Unknown(ANTHROPIC, {**body, "content_block": {**block, "text": ""}})
         if block.get("text"):
             self._length += len(block["text"])
@@ -399,9 +399,9 @@ class AnthropicReader(StreamReader):
         if index in self._without_input:
             # The arguments of a tool without parameters are empty, which is not valid JSON.
             yield ToolDelta(self._tools[index], "{}")
-        elif index in self._unknown or index in self._cited:
+        elif index in self._unknown or index in self._cited_blocks:
             yield Unknown(ANTHROPIC, body)
-        pages = pages_in({"citations": self._citations}, self._length - self._block_starts)
+        pages = parse_citations({"citations": self._citations}, self._length - self._block_starts)
         if citations := tuple(page.after(self._block_starts) for page in pages):
             yield Cited(citations)
         self._citations = []
@@ -423,7 +423,7 @@ class AnthropicReader(StreamReader):
         elif kind == "signature_delta":
             yield ReasoningDelta("", 0, delta["signature"])
         elif kind == "citations_delta":
-            self._cited.add(index)
+            self._cited_blocks.add(index)
             self._citations.append(delta["citation"])
             yield Unknown(ANTHROPIC, body)
 

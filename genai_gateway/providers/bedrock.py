@@ -49,8 +49,8 @@ from tondo.genai_gateway.providers.adapter import (
     Call,
     FieldFilter,
     StreamReader,
-    call_input,
-    split,
+    parse_tool_arguments,
+    split_system_messages,
     strip_signature,
     without_none,
 )
@@ -60,7 +60,7 @@ from tondo.genai_gateway.sse import EventParser
 from tondo.genai_gateway.usage_words import converse_usage
 from tondo.genai_gateway.words import BETA
 
-_CHOICES = {"auto": "auto", "any": "any", "one": "tool"}
+_TOOL_CHOICE_MODES = {"auto": "auto", "any": "any", "one": "tool"}
 _FORMATS = {"markdown": "md", "plain": "txt"}
 # Characters that Bedrock rejects in document names.
 _INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
@@ -74,7 +74,7 @@ _STOP_REASONS: dict[str, StopReason] = {
     "content_filtered": "filter",
 }
 # Anthropic's names for the errors that may interrupt a stream.
-_ERRORS = {
+_ERROR_TYPES = {
     "throttlingException": "rate_limit_error",
     "validationException": "invalid_request_error",
     "serviceUnavailableException": "overloaded_error",
@@ -94,17 +94,17 @@ class AwsEventParser(EventParser):
     def feed(self, chunk: bytes) -> list[tuple[bytes, bytes]]:
         self._messages.add_data(chunk)
         try:
-            return [_event(message.headers, message.payload) for message in self._messages]
+            return [_decode_event(message.headers, message.payload) for message in self._messages]
         except (ParserError, KeyError, ValueError) as error:
             raise UpstreamFailed(
                 f"the upstream's event stream is damaged ({type(error).__name__})"
             ) from None
 
 
-def _event(headers: dict[str, Any], payload: bytes) -> tuple[bytes, bytes]:
+def _decode_event(headers: dict[str, Any], payload: bytes) -> tuple[bytes, bytes]:
     """Returns an event's name and data, unwrapping a nested provider event."""
     if headers[":message-type"] != "event":
-        return b"error", _error(headers, payload)
+        return b"error", _error_payload(headers, payload)
     name: str = headers[":event-type"]
     if name != "chunk":
         return name.encode(), payload
@@ -112,10 +112,10 @@ def _event(headers: dict[str, Any], payload: bytes) -> tuple[bytes, bytes]:
     return str(orjson.loads(inner)["type"]).encode(), inner
 
 
-def _error(headers: dict[str, Any], payload: bytes) -> bytes:
+def _error_payload(headers: dict[str, Any], payload: bytes) -> bytes:
     name = str(headers.get(":exception-type") or headers.get(":error-code"))
     message = orjson.loads(payload).get("message") if payload else headers.get(":error-message")
-    error = {"type": _ERRORS.get(name, "api_error"), "message": str(message or name)}
+    error = {"type": _ERROR_TYPES.get(name, "api_error"), "message": str(message or name)}
     return orjson.dumps({"type": "error", "error": error})
 
 
@@ -148,14 +148,14 @@ class ConverseAdapter(Adapter):
             "topP": request.top_p,
             "stopSequences": list(request.stop) or None,
         }
-        body = _conversation(request, field_filter)
+        body = _encode_conversation(request, field_filter)
         body["inferenceConfig"] = without_none(settings) or None
-        body["outputConfig"] = _output(request, field_filter) or None
+        body["outputConfig"] = _output_config(request, field_filter) or None
         verb = "converse-stream" if request.stream else "converse"
         return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=field_filter.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        payload = _conversation(request, FieldFilter(self.name))
+        payload = _encode_conversation(request, FieldFilter(self.name))
         return Call(f"/{quote(model, '')}/count-tokens", {"input": {"converse": payload}})
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
@@ -168,29 +168,29 @@ class ConverseAdapter(Adapter):
         return ConverseReader()
 
 
-def _conversation(request: ChatRequest, field_filter: FieldFilter) -> Json:
+def _encode_conversation(request: ChatRequest, field_filter: FieldFilter) -> Json:
     """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
-    system_messages, rest = split(request.messages)
+    system_messages, rest = split_system_messages(request.messages)
     field_filter.ignore("system role", any(m.role in ("system", "developer") for m in rest))
     messages: list[Json] = []
     for is_assistant, group in groupby(rest, lambda message: message.role == "assistant"):
         role = "assistant" if is_assistant else "user"
-        messages.append({"role": role, "content": _content(list(group), field_filter)})
+        messages.append({"role": role, "content": _encode_content(list(group), field_filter)})
     tools, system = (
-        _tools(request, field_filter) or None,
-        _content(system_messages, field_filter) or None,
+        _tool_config(request, field_filter) or None,
+        _encode_content(system_messages, field_filter) or None,
     )
     return without_none({"messages": messages, "toolConfig": tools, "system": system})
 
 
-def _content(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
+def _encode_content(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     for message in messages:
         field_filter.extra(message.extra)
-    blocks = (_block(part, field_filter) for message in messages for part in message.parts)
+    blocks = (_encode_block(part, field_filter) for message in messages for part in message.parts)
     return [block for block in blocks if block is not None]
 
 
-def _block(part: Part, field_filter: FieldFilter) -> Json | None:
+def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
         field_filter.extra(strip_citations(part.extra))
         return {"text": part.text} if part.text else None
@@ -198,11 +198,17 @@ def _block(part: Part, field_filter: FieldFilter) -> Json | None:
         return {"text": part.text}
     if isinstance(part, ToolCall):
         field_filter.extra(strip_signature(part.extra))
-        return {"toolUse": {"toolUseId": part.id, "name": part.name, "input": call_input(part)}}
+        return {
+            "toolUse": {
+                "toolUseId": part.id,
+                "name": part.name,
+                "input": parse_tool_arguments(part),
+            }
+        }
     if isinstance(part, ToolResult):
-        return _result(part, field_filter)
+        return _encode_tool_result(part, field_filter)
     if isinstance(part, Media):
-        return _media(part, field_filter)
+        return _encode_media(part, field_filter)
     return _reasoning_or_opaque_block(part, field_filter)
 
 
@@ -219,14 +225,16 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
     return None
 
 
-def _result(result: ToolResult, field_filter: FieldFilter) -> Json:
+def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
     field_filter.extra(result.extra)
-    content = [block for part in result.parts if (block := _block(part, field_filter)) is not None]
+    content = [
+        block for part in result.parts if (block := _encode_block(part, field_filter)) is not None
+    ]
     status = {"status": "error"} if result.failed else {}
     return {"toolResult": {"toolUseId": result.call_id, "content": content, **status}}
 
 
-def _media(media: Media, field_filter: FieldFilter) -> Json:
+def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if not media.data:
         raise field_filter.unsupported(f"{media.kind} by URL")
     rest = dict(media.extra)
@@ -240,19 +248,19 @@ def _media(media: Media, field_filter: FieldFilter) -> Json:
     return {media.kind: block}
 
 
-def _tools(request: ChatRequest, field_filter: FieldFilter) -> Json:
+def _tool_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
     if not request.tools:
         return {}
-    config: Json = {"tools": [_tool(tool, field_filter) for tool in request.tools]}
+    config: Json = {"tools": [_encode_tool(tool, field_filter) for tool in request.tools]}
     choice = request.tool_choice
     if choice is not None:
         field_filter.refuse("tool_choice none", choice.mode == "none")
         name = {"name": choice.name} if choice.mode == "one" else {}
-        config["toolChoice"] = {_CHOICES[choice.mode]: name}
+        config["toolChoice"] = {_TOOL_CHOICE_MODES[choice.mode]: name}
     return config
 
 
-def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
+def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return field_filter.tool(tool)
     field_filter.extra(tool.extra)
@@ -265,7 +273,7 @@ def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     return {"toolSpec": data}
 
 
-def _output(request: ChatRequest, field_filter: FieldFilter) -> Json:
+def _output_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
     config: Json = {"effort": request.effort} if request.effort not in (None, "none") else {}
     output = request.output
     if output is not None:

@@ -11,7 +11,7 @@ import orjson
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import UpstreamDetails, UpstreamFailed
 
-_RETRYABLE = frozenset({408, 409, 425, 429, 500, 502, 503, 504, 529})
+_RETRYABLE_STATUSES = frozenset({408, 409, 425, 429, 500, 502, 503, 504, 529})
 # An account that is out of credit also gets a 429, but retrying does not help.
 _QUOTA_ERRORS = ("insufficient_quota", "billing_error", "billing_hard_limit_reached")
 # Phrases that indicate an exceeded context window, for providers with no error code for it.
@@ -25,7 +25,7 @@ TOO_LONG = "context_length_exceeded"
 _RATE_LIMIT_PREFIXES = ("x-ratelimit-", "anthropic-ratelimit-")
 _MAX_ERROR_BYTES = 8_192
 # The equivalent HTTP status for each error type that can appear in a 200 response.
-_STATUS_OF_TYPE = {
+_STATUS_BY_ERROR_TYPE = {
     "rate_limit_error": 429,
     "rate_limit_exceeded": 429,
     "insufficient_quota": 429,
@@ -43,12 +43,12 @@ def failure_from_status(
     status: int, headers: Mapping[str, str], body: Json, now: datetime
 ) -> UpstreamFailed:
     """Builds the error for a non-200 upstream response."""
-    error = _error(body)
+    error = _extract_error(body)
     return UpstreamFailed(
-        f"the upstream returned {status}: {_message(body)}",
-        _hint(status),
+        f"the upstream returned {status}: {_error_message(body)}",
+        _hint_for_status(status),
         upstream_status=status,
-        retryable=status in _RETRYABLE and not _is_quota_error(error),
+        retryable=status in _RETRYABLE_STATUSES and not _is_quota_error(error),
         retry_after_s=retry_after_s(headers, now) or _retry_delay_s(error),
         details=UpstreamDetails(error=error, limits=rate_limit_headers(headers)),
     )
@@ -56,16 +56,16 @@ def failure_from_status(
 
 def failure_from_body(body: Json) -> UpstreamFailed:
     """Returns the error reported in the body of a 200 response or in a stream event."""
-    error = _error(body)
+    error = _extract_error(body)
     kind, code = error.get("type"), error.get("code")
-    status = _STATUS_OF_TYPE.get(str(kind)) or _STATUS_OF_TYPE.get(str(code)) or 0
+    status = _STATUS_BY_ERROR_TYPE.get(str(kind)) or _STATUS_BY_ERROR_TYPE.get(str(code)) or 0
     if not status and isinstance(code, int) and 400 <= code < 600:
         status = code
     return UpstreamFailed(
-        f"the upstream sent an error in its response: {_message(body)}",
-        _hint(status),
+        f"the upstream sent an error in its response: {_error_message(body)}",
+        _hint_for_status(status),
         upstream_status=status,
-        retryable=(not status or status in _RETRYABLE) and not _is_quota_error(error),
+        retryable=(not status or status in _RETRYABLE_STATUSES) and not _is_quota_error(error),
         retry_after_s=_retry_delay_s(error),
         details=UpstreamDetails(error=error),
     )
@@ -76,7 +76,7 @@ def rate_limit_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in headers.items() if name.startswith(_RATE_LIMIT_PREFIXES)}
 
 
-def _error(body: Json) -> Json:
+def _extract_error(body: Json) -> Json:
     """Extracts the error from a body, adding a code if its message says the prompt is too long."""
     error = body.get("error", body)
     if not isinstance(error, dict) or len(orjson.dumps(error)) > _MAX_ERROR_BYTES:
@@ -99,18 +99,18 @@ def _retry_delay_s(error: Json) -> float:
     for detail in details if isinstance(details, list) else ():
         delay = detail.get("retryDelay") if isinstance(detail, dict) else None
         if isinstance(delay, str):
-            return _number(delay.removesuffix("s")) or 0.0
+            return _parse_delay(delay.removesuffix("s")) or 0.0
     return 0.0
 
 
 def retry_after_s(headers: Mapping[str, str], now: datetime) -> float:
     """Returns the delay in seconds from the ``Retry-After`` headers, or 0 if none is set."""
     for name in ("retry-after-ms", "x-ms-retry-after-ms"):
-        milliseconds = _number(headers.get(name, ""))
+        milliseconds = _parse_delay(headers.get(name, ""))
         if milliseconds is not None:
             return milliseconds / 1000
     value = headers.get("retry-after", "")
-    seconds = _number(value)
+    seconds = _parse_delay(value)
     return seconds if seconds is not None else _seconds_until(value, now)
 
 
@@ -121,7 +121,7 @@ def _seconds_until(value: str, now: datetime) -> float:
         return 0.0
 
 
-def _number(value: str) -> float | None:
+def _parse_delay(value: str) -> float | None:
     try:
         number = float(value)
     except ValueError:
@@ -129,13 +129,13 @@ def _number(value: str) -> float | None:
     return number if 0 <= number < 1e9 else None
 
 
-def _hint(status: int) -> str:
+def _hint_for_status(status: int) -> str:
     if status in (401, 403):
         return "Ask the operator to check the gateway's credentials for this provider."
     return ""
 
 
-def _message(body: Json) -> str:
+def _error_message(body: Json) -> str:
     error = body.get("error", body)
     text = error.get("message") if isinstance(error, dict) else error
     if not text:

@@ -20,8 +20,8 @@ def adapt_to_schema(
     Returns the updated request and the types of the dropped tools. ``name`` is the schema's display
     name. Raises CannotTranslate if a tool call is required and no tools remain.
     """
-    dropped = [tool for tool in request.tools if _is_dropped(tool, schema)]
-    if any(_is_reference(part) for part in request.parts()):
+    dropped = [tool for tool in request.tools if _should_drop(tool, schema)]
+    if any(_is_tool_reference(part) for part in request.parts()):
         messages = (
             replace(m, parts=tuple(map(_reference_to_text, m.parts))) for m in request.messages
         )
@@ -44,13 +44,13 @@ def adapt_to_schema(
     return replace(request, tools=(), tool_choice=None, parallel_tools=None), types
 
 
-def _is_dropped(tool: Tool | Opaque, schema: str) -> bool:
+def _should_drop(tool: Tool | Opaque, schema: str) -> bool:
     if not isinstance(tool, Opaque) or tool.schema == schema:
         return False
     return str(tool.data.get("type")).startswith(_OPTIONAL_TOOLS)
 
 
-def _is_reference(part: Part) -> bool:
+def _is_tool_reference(part: Part) -> bool:
     """Whether a part is a tool search result that refers to one of the request's tools."""
     return isinstance(part, Opaque) and part.data.get("type") == "tool_reference"
 
@@ -58,6 +58,6 @@ def _is_reference(part: Part) -> bool:
 def _reference_to_text(part: Part) -> Part:
     if isinstance(part, ToolResult):
         return replace(part, parts=tuple(map(_reference_to_text, part.parts)))
-    if isinstance(part, Opaque) and _is_reference(part):
+    if isinstance(part, Opaque) and _is_tool_reference(part):
         return Text(f"The tool {part.data.get('tool_name')} is available.")
     return part

@@ -9,7 +9,7 @@ from urllib.parse import quote, urlsplit
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in, strip_citations
+from tondo.genai_gateway.citations import parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
     NOTHING,
     OPENAI_CHAT,
@@ -55,9 +55,9 @@ from tondo.genai_gateway.providers.adapter import (
     FieldFilter,
     StreamReader,
     call_id,
-    client_document,
-    is_sealed,
+    is_encrypted_reasoning,
     is_signed_by_google,
+    passthrough_body,
     strip_signature,
     token_ids_error,
     without_none,
@@ -67,14 +67,17 @@ from tondo.genai_gateway.usage_words import openai_usage
 from tondo.genai_gateway.words import OPENAI_STOPS, data_url, format_tool_choice
 
 # The domains of OpenAI and of Azure, which serves the same models.
-_AZURE = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
-_OPENAI = (".openai.com", *(name + end for name in _AZURE for end in ("com", "us", "cn")))
+_AZURE_DOMAINS = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
+_OPENAI_DOMAINS = (
+    ".openai.com",
+    *(name + end for name in _AZURE_DOMAINS for end in ("com", "us", "cn")),
+)
 _REASONING = "reasoning_content"
 # Clients know these models' vocabulary, wherever the models are hosted.
 _OPENAI_EMBEDDINGS = "text-embedding-"
 
 
-Address = Callable[[str, str], str]
+PathBuilder = Callable[[str, str], str]
 """A function that maps an operation and a model name to a path relative to the base URL."""
 _CALL_FIELDS = {"index", "id", "type", "function"}
 _DELTA_FIELDS = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
@@ -83,7 +86,7 @@ _MAX_TEXT_LENGTH = 2**31
 _EMPTY: tuple[object, ...] = (None, "", [], {})
 
 
-def azure_address(base_url: str, api_version: str) -> Address:
+def azure_path_builder(base_url: str, api_version: str) -> PathBuilder:
     """Returns a path builder for an Azure API version, where each model is a deployment.
 
     The ``v1`` API uses the same paths as OpenAI.
@@ -113,16 +116,16 @@ class OpenAIAdapter(Adapter):
         base_url: str = "",
         limit_field: str = "",
         key_header: str = "authorization",
-        address: Address | None = None,
+        address: PathBuilder | None = None,
         reads_tokens: bool = False,
     ) -> None:
         # Reasoning from earlier turns is sent only to servers other than OpenAI and Azure.
-        self._at_openai = (urlsplit(base_url).hostname or "").endswith(_OPENAI)
+        self._is_openai_host = (urlsplit(base_url).hostname or "").endswith(_OPENAI_DOMAINS)
         self._limit_field = limit_field or (
-            "max_completion_tokens" if self._at_openai else "max_tokens"
+            "max_completion_tokens" if self._is_openai_host else "max_tokens"
         )
-        self._keeps_limit = not (self._at_openai or limit_field)
-        self._reads_tokens = reads_tokens or self._at_openai
+        self._use_client_limit_field = not (self._is_openai_host or limit_field)
+        self._reads_tokens = reads_tokens or self._is_openai_host
         self._key_header = key_header
         self._address = address or (lambda operation, _: operation)
 
@@ -150,19 +153,23 @@ class OpenAIAdapter(Adapter):
 
     def _chat(self, request: ChatRequest, model: str) -> Call:
         path = self._address("/chat/completions", model)
-        document = client_document(request, OPENAI_CHAT, self._is_foreign)
+        document = passthrough_body(request, OPENAI_CHAT, self._is_foreign)
         if document is not None:
             return Call(path, self._patch_request(document, request, model))
         same_schema = request.schema in (OPENAI_CHAT, OPENAI_COMPLETIONS)
         field_filter = FieldFilter(self.name, same_schema)
-        messages = map(_strip_signatures if self._at_openai else _with_reasoning, request.messages)
+        messages = map(
+            _strip_signatures if self._is_openai_host else _with_reasoning, request.messages
+        )
         if not same_schema:
             field_filter.refuse("top_k", request.top_k is not None)
             field_filter.ignore("thinking", request.thinking_budget)
         body: Json = {
             **field_filter.extra(request.extra),
             "model": model,
-            "messages": [data for message in messages for data in _messages(message, field_filter)],
+            "messages": [
+                data for message in messages for data in _to_openai_messages(message, field_filter)
+            ],
             **self._settings(request, field_filter),
         }
         if request.stream:
@@ -177,14 +184,14 @@ class OpenAIAdapter(Adapter):
         if isinstance(part, Opaque):
             return part.schema != OPENAI_CHAT
         if isinstance(part, ToolCall):
-            return self._at_openai and is_signed_by_google(part)
+            return self._is_openai_host and is_signed_by_google(part)
         return isinstance(part, Reasoning) and bool(part.signature)
 
     def _patch_request(self, document: Json, request: ChatRequest, model: str) -> Json:
         """Sets the upstream model name and output token limit in the client's request body."""
         field = self._limit_field
         for name in ("max_tokens", "max_completion_tokens"):
-            if document.pop(name, None) is not None and self._keeps_limit:
+            if document.pop(name, None) is not None and self._use_client_limit_field:
                 field = name
         document["model"] = model
         if request.max_tokens is not None:
@@ -197,13 +204,15 @@ class OpenAIAdapter(Adapter):
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error"):
             raise failure_from_body(body)
-        choices = tuple(_choice(data) for data in body.get("choices") or ())
+        choices = tuple(_parse_choice(data) for data in body.get("choices") or ())
         if not choices:
             raise UnreadableAnswer("the upstream's response is empty")
         usage = body.get("usage")
         # Clients need an ID to reply to a tool call. If one is missing, the response is rebuilt.
         has_ids = all(
-            call.get("id") for data in body["choices"] for call in _calls(_choice_message(data))
+            call.get("id")
+            for data in body["choices"]
+            for call in _tool_calls(_choice_message(data))
         )
         return Answer(
             id=str(body.get("id") or ""),
@@ -258,10 +267,10 @@ class OpenAIAdapter(Adapter):
             "stop": list(request.stop) or None,
             "n": request.choices if request.choices > 1 else None,
             "reasoning_effort": request.effort,
-            "response_format": _output(request.output),
+            "response_format": _response_format(request.output),
             "user": request.user or None,
             "metadata": dict(request.metadata) or None,
-            "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
+            "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
             "tool_choice": _tool_choice(request.tool_choice),
             "parallel_tool_calls": request.parallel_tools,
         }
@@ -291,7 +300,7 @@ def _with_reasoning(message: Message) -> Message:
     return replace(message, parts=parts, extra={**message.extra, _REASONING: text})
 
 
-def _messages(message: Message, field_filter: FieldFilter) -> list[Json]:
+def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Json]:
     """Converts a message to OpenAI messages, starting with one for each tool result."""
     results = [
         _tool_message(part, field_filter) for part in message.parts if isinstance(part, ToolResult)
@@ -302,40 +311,46 @@ def _messages(message: Message, field_filter: FieldFilter) -> list[Json]:
     extra = {**field_filter.extra(extra), **reasoning}
     if results:
         results[-1] |= extra
-        return [*results, *([_message(message.role, rest, field_filter)] if rest else [])]
-    return [{**extra, **_message(message.role, rest, field_filter)}]
+        return [*results, *([_encode_message(message.role, rest, field_filter)] if rest else [])]
+    return [{**extra, **_encode_message(message.role, rest, field_filter)}]
 
 
 def _tool_message(result: ToolResult, field_filter: FieldFilter) -> Json:
     field_filter.extra(result.extra)
-    content = _content(result.parts, field_filter)
+    content = _encode_content(result.parts, field_filter)
     if result.failed and isinstance(content, str):
         content = f"Error: {content}"
     return {"role": "tool", "tool_call_id": result.call_id, "content": content}
 
 
-def _message(role: str, parts: tuple[Part, ...], field_filter: FieldFilter) -> Json:
+def _encode_message(role: str, parts: tuple[Part, ...], field_filter: FieldFilter) -> Json:
     if role != "assistant":
-        return {"role": role, "content": _content(parts, field_filter)}
-    has_reasoning = any(isinstance(part, Reasoning) or is_sealed(part) for part in parts)
+        return {"role": role, "content": _encode_content(parts, field_filter)}
+    has_reasoning = any(
+        isinstance(part, Reasoning) or is_encrypted_reasoning(part) for part in parts
+    )
     field_filter.ignore("reasoning", has_reasoning)
     calls = [part for part in parts if isinstance(part, ToolCall)]
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
-    rest = [p for p in parts if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_sealed(p))]
+    rest = [
+        p
+        for p in parts
+        if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_encrypted_reasoning(p))
+    ]
     custom = [p.data for p in rest if isinstance(p, Opaque) and p.data.get("type") == "custom"]
     content = tuple(p for p in rest if not (isinstance(p, Opaque) and p.data in custom))
     message: Json = {
         "role": "assistant",
-        "content": _content(content, field_filter) if content else None,
+        "content": _encode_content(content, field_filter) if content else None,
     }
     if refusal:
         message["refusal"] = refusal
     if calls or custom:
-        message["tool_calls"] = [*(_tool_call(c, field_filter) for c in calls), *custom]
+        message["tool_calls"] = [*(_encode_tool_call(c, field_filter) for c in calls), *custom]
     return message
 
 
-def _tool_call(call: ToolCall, field_filter: FieldFilter) -> Json:
+def _encode_tool_call(call: ToolCall, field_filter: FieldFilter) -> Json:
     # Google's servers sign their tool calls in this field, and require the signature back.
     signature = {name: call.extra[name] for name in ("extra_content",) if name in call.extra}
     return {
@@ -347,9 +362,9 @@ def _tool_call(call: ToolCall, field_filter: FieldFilter) -> Json:
     }
 
 
-def _content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
+def _encode_content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
-    blocks = [_part(part, field_filter) for part in parts]
+    blocks = [_encode_part(part, field_filter) for part in parts]
     if not blocks:
         return ""
     if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
@@ -358,21 +373,21 @@ def _content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[J
     return blocks
 
 
-def _part(part: Part, field_filter: FieldFilter) -> Json:
+def _encode_part(part: Part, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
         extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
         return {**field_filter.extra(extra), "type": "text", "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media):
-        return _media(part, field_filter)
+        return _encode_media(part, field_filter)
     if isinstance(part, Opaque) and part.schema == OPENAI_CHAT:
         return part.data
     kind = part.data.get("type", "part") if isinstance(part, Opaque) else type(part).__name__
     raise field_filter.unsupported(str(kind))
 
 
-def _media(media: Media, field_filter: FieldFilter) -> Json:
+def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = dict(field_filter.extra(rest))
@@ -390,7 +405,7 @@ def _media(media: Media, field_filter: FieldFilter) -> Json:
     raise field_filter.unsupported(f"a {media.kind} by URL")
 
 
-def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
+def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return field_filter.tool(tool, OPENAI_CHAT)
     function: Json = {**field_filter.extra(tool.extra), "name": tool.name}
@@ -409,7 +424,7 @@ def _tool_choice(choice: ToolChoice | None) -> str | Json | None:
     return format_tool_choice(choice)
 
 
-def _output(output: OutputFormat | None) -> Json | None:
+def _response_format(output: OutputFormat | None) -> Json | None:
     if output is None:
         return None
     if output.kind == "json":
@@ -422,10 +437,10 @@ def _output(output: OutputFormat | None) -> Json | None:
     return {"type": "json_schema", "json_schema": json_schema}
 
 
-def _choice(data: Json) -> Choice:
+def _parse_choice(data: Json) -> Choice:
     reason = str(data.get("finish_reason") or "stop")
     stop = OPENAI_STOPS.get(reason, "other")
-    return Choice(tuple(_parts(_choice_message(data))), stop, reason=reason)
+    return Choice(tuple(_parse_parts(_choice_message(data))), stop, reason=reason)
 
 
 def _choice_message(choice: Json) -> Json:
@@ -434,11 +449,11 @@ def _choice_message(choice: Json) -> Json:
     return message
 
 
-def _calls(message: Json) -> list[Json]:
+def _tool_calls(message: Json) -> list[Json]:
     return message.get("tool_calls") or []
 
 
-def _parts(message: Json) -> Iterator[Part]:
+def _parse_parts(message: Json) -> Iterator[Part]:
     reasoning = message.get("reasoning_content") or message.get("reasoning")
     if reasoning and isinstance(reasoning, str):
         yield Reasoning(reasoning)
@@ -449,7 +464,7 @@ def _parts(message: Json) -> Iterator[Part]:
         yield from _read_content(content)
     if message.get("refusal"):
         yield Refusal(message["refusal"])
-    for call in _calls(message):
+    for call in _tool_calls(message):
         yield _read_tool_call(call)
 
 
@@ -516,7 +531,7 @@ class OpenAIReader(StreamReader):
         delta = choice.get("delta") or {"content": choice.get("text")}
         text = delta.get("content")
         if isinstance(text, list):
-            events += _deltas(text, choice_index)
+            events += _content_deltas(text, choice_index)
         elif text:
             events.append(TextDelta(text, choice_index))
         if len(delta) > (1 if text else 0):
@@ -537,7 +552,7 @@ class OpenAIReader(StreamReader):
             yield RefusalDelta(delta["refusal"], choice_index)
         for call in delta.get("tool_calls") or ():
             yield from self._tool(call, choice_index)
-        pages = tuple(pages_in(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
+        pages = tuple(parse_citations(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
         if pages:
             yield Cited(pages, choice_index)
         unknown = {k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY}
@@ -560,20 +575,20 @@ class OpenAIReader(StreamReader):
             index = max(used_indexes) + 1 if key[1] in used_indexes else key[1]
             used_indexes.add(index)
             self._tools[key] = index, id_
-            self._correct(call, "id", id_)
+            self._patch_tool_call(call, "id", id_)
             extra = _omit_keys(call, _CALL_FIELDS) or NOTHING
             yield ToolStarted(index, id_, function["name"], choice_index, extra)
-        self._correct(call, "index", index)
+        self._patch_tool_call(call, "index", index)
         if function.get("arguments"):
             yield ToolDelta(index, function["arguments"], choice_index)
 
-    def _correct(self, call: Json, name: str, value: object) -> None:
+    def _patch_tool_call(self, call: Json, name: str, value: object) -> None:
         """Sets a tool call's ID or index so that clients can tell calls apart."""
         if call.get(name) != value:
             call[name], self._corrected = value, True
 
 
-def _deltas(content: list[Json], choice_index: int) -> Iterator[Event]:
+def _content_deltas(content: list[Json], choice_index: int) -> Iterator[Event]:
     for part in _read_content(content):
         if isinstance(part, Text):
             yield TextDelta(part.text, choice_index)

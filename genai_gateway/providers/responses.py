@@ -8,7 +8,7 @@ from itertools import count
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in, strip_citations
+from tondo.genai_gateway.citations import parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
     NOTHING,
     OPENAI_RESPONSES,
@@ -46,7 +46,7 @@ from tondo.genai_gateway.providers.adapter import (
     Call,
     FieldFilter,
     StreamReader,
-    is_sealed,
+    is_encrypted_reasoning,
     strip_signature,
     without_none,
 )
@@ -78,7 +78,7 @@ class ResponsesAdapter(OpenAIAdapter):
         extra = dict(field_filter.extra(request.extra))
         text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
-            text_config = {**text_config, "format": _output(request.output)}
+            text_config = {**text_config, "format": _text_format(request.output)}
         if request.effort is not None:
             reasoning = {**reasoning, "effort": request.effort}
         settings: Json = {
@@ -86,7 +86,7 @@ class ResponsesAdapter(OpenAIAdapter):
             "temperature": request.temperature,
             "top_p": request.top_p,
             "parallel_tool_calls": request.parallel_tools,
-            "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
+            "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
             "tool_choice": format_tool_choice(request.tool_choice),
             "text": text_config or None,
             "reasoning": reasoning or None,
@@ -94,7 +94,7 @@ class ResponsesAdapter(OpenAIAdapter):
             "metadata": dict(request.metadata) or None,
             "stream": request.stream or None,
         }
-        items = [item for m in request.messages for item in _items(m, field_filter)]
+        items = [item for m in request.messages for item in _encode_items(m, field_filter)]
         body = {"store": False, **extra, "model": model, "input": items, **without_none(settings)}
         return Call("/responses", body, ignored=field_filter.ignored)
 
@@ -102,7 +102,7 @@ class ResponsesAdapter(OpenAIAdapter):
         if body.get("error") or body.get("status") == "failed":
             raise failure_from_body(body)
         parts = tuple(part for item in body["output"] for part in _read_item(item))
-        stop, reason = stop_of(body)
+        stop, reason = response_stop_reason(body)
         if stop == "stop" and any(isinstance(part, ToolCall) for part in parts):
             stop = "tools"
         usage = openai_usage(body["usage"], RESPONSES) if body.get("usage") else None
@@ -149,24 +149,24 @@ def _drop_references(items: list[Json]) -> Iterator[Json]:
             yield item
 
 
-def _items(message: Message, field_filter: FieldFilter) -> Iterator[Json]:
+def _encode_items(message: Message, field_filter: FieldFilter) -> Iterator[Json]:
     """Converts a message to input items. Each tool call or tool result becomes its own item."""
     extra = field_filter.extra(message.extra)
     content: list[Json] = []
     for part in message.parts:
-        item = _item(part, field_filter)
+        item = _encode_item(part, field_filter)
         if item is not None:
             if content:
                 yield {**extra, "role": message.role, "content": content}
                 content = []
             yield item
-        elif not (isinstance(part, Reasoning) or is_sealed(part)):
-            content.append(_content(part, message.role, field_filter))
+        elif not (isinstance(part, Reasoning) or is_encrypted_reasoning(part)):
+            content.append(_encode_content(part, message.role, field_filter))
     if content:
         yield {**extra, "role": message.role, "content": content}
 
 
-def _item(part: Part, field_filter: FieldFilter) -> Json | None:
+def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
     """Converts a part to a standalone item. Returns None for message content or dropped parts."""
     if isinstance(part, ToolCall):
         call = {"call_id": part.id, "name": part.name, "arguments": part.arguments}
@@ -178,7 +178,9 @@ def _item(part: Part, field_filter: FieldFilter) -> Json | None:
         output = f"Error: {text}" if part.failed else text
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
         return {**field_filter.extra(part.extra), **result}
-    if isinstance(part, Reasoning) or (is_sealed(part) and part.schema != OPENAI_RESPONSES):
+    if isinstance(part, Reasoning) or (
+        is_encrypted_reasoning(part) and part.schema != OPENAI_RESPONSES
+    ):
         field_filter.ignore("reasoning", part)
         return None
     if isinstance(part, Opaque) and not str(part.data.get("type")).startswith("input_"):
@@ -188,7 +190,7 @@ def _item(part: Part, field_filter: FieldFilter) -> Json | None:
     return None
 
 
-def _content(part: Part, role: str, field_filter: FieldFilter) -> Json:
+def _encode_content(part: Part, role: str, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
         kind = "output_text" if role == "assistant" else "input_text"
         extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
@@ -196,14 +198,14 @@ def _content(part: Part, role: str, field_filter: FieldFilter) -> Json:
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media) and part.kind != "audio" and (part.kind == "image" or part.data):
-        return _media(part, field_filter)
+        return _encode_media(part, field_filter)
     if isinstance(part, Opaque) and part.schema == OPENAI_RESPONSES:
         return part.data
     kind = part.kind if isinstance(part, Media) else type(part).__name__
     raise field_filter.unsupported(kind)
 
 
-def _media(media: Media, field_filter: FieldFilter) -> Json:
+def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = field_filter.extra(rest)
@@ -214,7 +216,7 @@ def _media(media: Media, field_filter: FieldFilter) -> Json:
     return {**extra, "type": "input_file", **file}
 
 
-def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
+def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return field_filter.tool(tool, OPENAI_RESPONSES)
     data: Json = {**field_filter.extra(tool.extra), "type": "function", "name": tool.name}
@@ -224,7 +226,7 @@ def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     return {**data, "parameters": dict(tool.parameters), "strict": bool(tool.strict)}
 
 
-def _output(output: OutputFormat) -> Json:
+def _text_format(output: OutputFormat) -> Json:
     if output.kind == "json":
         return {"type": "json_object"}
     json_schema: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
@@ -254,7 +256,7 @@ def _read_item(item: Json) -> Iterator[Part]:
         yield Opaque(OPENAI_RESPONSES, item)
 
 
-def stop_of(response: Json) -> tuple[StopReason, str]:
+def response_stop_reason(response: Json) -> tuple[StopReason, str]:
     """Returns a response's stop reason, ignoring tool calls, and the provider's raw reason."""
     reason = (response.get("incomplete_details") or {}).get("reason")
     if reason:
@@ -269,13 +271,13 @@ class ResponsesReader(StreamReader):
     def __init__(self) -> None:
         self._tools: dict[int | str, int] = {}
         self._part_starts = self._length = 0
-        self._numbering: _Numbering | None = None
+        self._numbering: _EventIndexer | None = None
 
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
         kind = body["type"]
         if kind == "response.created" and "output" not in body["response"]:
-            self._numbering = _Numbering()
+            self._numbering = _EventIndexer()
         if self._numbering is not None:
             self.amended = orjson.dumps(self._numbering.complete(body))
         if kind == "response.output_text.delta":
@@ -302,7 +304,7 @@ class ResponsesReader(StreamReader):
             self._part_starts = self._length
         elif kind == "response.output_text.annotation.added":
             yield Unknown(OPENAI_RESPONSES, body)
-            pages = pages_in({"annotations": [body["annotation"]]}, self._length)
+            pages = parse_citations({"annotations": [body["annotation"]]}, self._length)
             if citations := tuple(page.after(self._part_starts) for page in pages):
                 yield Cited(citations)
         elif kind == "response.refusal.delta":
@@ -322,13 +324,13 @@ class ResponsesReader(StreamReader):
 
     def _end(self, response: Json) -> Iterator[Event]:
         self.complete = True
-        stop, reason = stop_of(response)
+        stop, reason = response_stop_reason(response)
         yield Finished("tools" if stop == "stop" and self._tools else stop, reason=reason)
         if response.get("usage"):
             yield UsageReported(openai_usage(response["usage"], RESPONSES))
 
 
-class _Numbering:
+class _EventIndexer:
     """Adds the event indexes that llama.cpp omits and OpenAI's clients rely on."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 from tondo.genai_gateway.errors import Unavailable
 from tondo.genai_gateway.records.chain import Verdict, chained_line, last_line, verify_audit
 from tondo.genai_gateway.records.record import ExchangeRecord, Recorder
-from tondo.genai_gateway.records.refusals import RefusalMerger
+from tondo.genai_gateway.records.refusals import RejectionMerger
 
 _MAX_PENDING = 10_000
 _log = logging.getLogger("tondo.llm")
@@ -30,10 +30,10 @@ class AuditFile(Recorder):
         self._hash, self._size = last_line(self._descriptor)
         os.ftruncate(self._descriptor, self._size)
         self._waiting: deque[bytes] = deque()
-        self._refusals = RefusalMerger()
+        self._refusals = RejectionMerger()
 
     def record(self, record: ExchangeRecord) -> None:
-        if not self._refusals.absorbs(record):
+        if not self._refusals.try_merge(record):
             self._append(record)
 
     def write_due(self, now: int | None) -> None:

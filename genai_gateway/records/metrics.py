@@ -18,7 +18,7 @@ DURATION = "tondo_llm_duration_ms"
 FIRST_TOKEN = "tondo_llm_time_to_first_token_ms"
 INTER_TOKEN = "tondo_llm_inter_token_ms"
 _MAX_SAMPLES = 1_000
-_Key = tuple[str, tuple[tuple[str, str], ...]]
+_SeriesKey = tuple[str, tuple[tuple[str, str], ...]]
 
 
 class Meters(Protocol):
@@ -41,8 +41,8 @@ class MetricsRecorder(Recorder):
 
     def __init__(self, meters: Meters) -> None:
         self._meters = meters
-        self._counts: Counter[_Key] = Counter()
-        self._values: defaultdict[_Key, list[float]] = defaultdict(list)
+        self._counts: Counter[_SeriesKey] = Counter()
+        self._values: defaultdict[_SeriesKey, list[float]] = defaultdict(list)
 
     def flush(self) -> None:
         """Exports and resets the collected metrics."""

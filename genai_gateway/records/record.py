@@ -120,7 +120,7 @@ class RecordingLayer:
         self._inner = inner
         self._recorders = tuple(recorders)
         self._clock = clock
-        self._anonymous: ExchangeRecord | None = None
+        self._pending_anonymous_record: ExchangeRecord | None = None
         self._next = 0
 
     async def __call__(self, exchange: Exchange) -> Reply:
@@ -164,8 +164,10 @@ class RecordingLayer:
             attempts=1,
         )
         if caller is None:
-            previous_count = self._anonymous.attempts if self._anonymous else 0
-            self._anonymous = replace(record, attempts=previous_count + 1)
+            previous_count = (
+                self._pending_anonymous_record.attempts if self._pending_anonymous_record else 0
+            )
+            self._pending_anonymous_record = replace(record, attempts=previous_count + 1)
             self._write_anonymous(now)
         else:
             for recorder in self._recorders:
@@ -179,8 +181,8 @@ class RecordingLayer:
             recorder.write_due(now)
 
     def _write_anonymous(self, now: int | None) -> None:
-        if self._anonymous is not None and (now is None or now >= self._next):
-            record, self._anonymous = self._anonymous, None
+        if self._pending_anonymous_record is not None and (now is None or now >= self._next):
+            record, self._pending_anonymous_record = self._pending_anonymous_record, None
             self._next = self._clock.now() + SECOND
             for recorder in self._recorders:
                 recorder.record(record)
@@ -221,12 +223,12 @@ class RecordingLayer:
     ) -> None:
         name = type(error).__name__ if error is not None else ""
         now = self._clock.now()
-        record = build_record(exchange, _outcome(error), name, now, events)
+        record = build_record(exchange, _classify_outcome(error), name, now, events)
         for recorder in self._recorders:
             recorder.record(record)
 
 
-def _outcome(error: BaseException | None) -> str:
+def _classify_outcome(error: BaseException | None) -> str:
     if error is None:
         return ANSWERED
     if isinstance(error, (Blocked, Forbidden)):

@@ -13,7 +13,7 @@ _MINUTE = 60 * SECOND
 _DAY = 24 * 60 * _MINUTE
 
 
-class RefusalMerger:
+class RejectionMerger:
     """Rate-limits the audit records written for rejected requests.
 
     After an API key reaches ``MAX_PER_DAY`` rejections in a day, only the first record of each
@@ -24,7 +24,7 @@ class RefusalMerger:
         self._day, self._counts = 0, Counter[str]()
         self._merged: dict[str, ExchangeRecord] = {}
 
-    def absorbs(self, record: ExchangeRecord) -> bool:
+    def try_merge(self, record: ExchangeRecord) -> bool:
         """Merges a record if its key is over the limit, and returns whether it was merged."""
         if record.outcome != REFUSED or (record.model and record.error != "Forbidden"):
             return False  # guardrail rejections are never merged, to preserve their findings

@@ -124,7 +124,7 @@ def _first_token_ms(record: ExchangeRecord) -> float:
     return max(record.first_token - record.at, 0) / _NS_PER_US
 
 
-def conventional_name(provider: ProviderConfig) -> str:
+def otel_provider_name(provider: ProviderConfig) -> str:
     """Returns a provider's OpenTelemetry name, falling back to its configured name."""
     host = f".{urlsplit(provider.base_url).hostname or ''}"
     names = (name for domain, name in _PROVIDERS_BY_HOST.items() if host.endswith(f".{domain}"))

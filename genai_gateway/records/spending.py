@@ -16,20 +16,20 @@ from tondo.genai_gateway.conversation import Json
 
 GROUP_COLUMNS = ("day", "project", "key", "user", "model", "served")
 """The columns that spending can be grouped by. ``served`` is the provider and its model."""
-_SUMS = ("requests", "input_tokens", "output_tokens", "nano_usd")
+_SUM_COLUMNS = ("requests", "input_tokens", "output_tokens", "nano_usd")
 _DAY = 86_400 * SECOND
 _CHUNK_BYTES = 32 * 1024 * 1024
-_TABLES = f"""
+_SCHEMA_SQL = f"""
 create table if not exists read_until (file text primary key, place integer not null);
 create table if not exists spent (
     {", ".join(f"{key} {'integer' if key == 'day' else 'text'} not null" for key in GROUP_COLUMNS)},
-    {", ".join(f"{name} integer not null" for name in _SUMS)},
+    {", ".join(f"{name} integer not null" for name in _SUM_COLUMNS)},
     primary key ({", ".join(GROUP_COLUMNS)})
 ) without rowid;
 """
-_ADD = f"""
-insert into spent values ({", ".join("?" * (len(GROUP_COLUMNS) + len(_SUMS)))})
-on conflict do update set {", ".join(f"{name} = {name} + excluded.{name}" for name in _SUMS)}
+_UPSERT_SQL = f"""
+insert into spent values ({", ".join("?" * (len(GROUP_COLUMNS) + len(_SUM_COLUMNS)))})
+on conflict do update set {", ".join(f"{name} = {name} + excluded.{name}" for name in _SUM_COLUMNS)}
 """
 
 
@@ -54,14 +54,14 @@ class Spending:
         if not self._audit.exists():
             return []
         names = ", ".join(name for name in GROUP_COLUMNS if name in by)
-        sums = ", ".join(f"sum({name}) as {name}" for name in _SUMS)
+        sums = ", ".join(f"sum({name}) as {name}" for name in _SUM_COLUMNS)
         order = f"{'day, ' if 'day' in by else ''}nano_usd desc, requests desc"
         where = "day >= ?"
         if projects is not None:
             where += f" and project in ({', '.join('?' * len(projects))})"
         query = f"select {names}, {sums} from spent where {where} group by {names} order by {order}"
         with closing(sqlite3.connect(self._path, timeout=30, isolation_level=None)) as db:
-            db.executescript(_TABLES)
+            db.executescript(_SCHEMA_SQL)
             self._catch_up(db)
             db.row_factory = sqlite3.Row
             return [dict(row) for row in db.execute(query, (since // _DAY, *(projects or ())))]
@@ -78,7 +78,7 @@ class Spending:
                     records.seek(offset)
                     lines = records.read(_CHUNK_BYTES)
                 complete_lines = lines[: lines.rfind(b"\n") + 1]
-                db.executemany(_ADD, _aggregate(complete_lines))
+                db.executemany(_UPSERT_SQL, _aggregate(complete_lines))
                 offset += len(complete_lines)
                 db.execute("insert or replace into read_until values (?, ?)", (log.name, offset))
                 db.execute("commit")
@@ -91,7 +91,7 @@ class Spending:
 
 
 def _aggregate(lines: bytes) -> Iterator[tuple[Any, ...]]:
-    sums: defaultdict[tuple[Any, ...], list[int]] = defaultdict(lambda: [0] * len(_SUMS))
+    sums: defaultdict[tuple[Any, ...], list[int]] = defaultdict(lambda: [0] * len(_SUM_COLUMNS))
     for line in lines.splitlines():
         try:
             record = orjson.loads(line)["record"]

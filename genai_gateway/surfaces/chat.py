@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from tondo.genai_gateway.citations import Page, pages_in
+from tondo.genai_gateway.citations import WebCitation, parse_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     NOTHING,
@@ -47,11 +47,11 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import data_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
-from tondo.genai_gateway.usage_words import openai_counts
+from tondo.genai_gateway.usage_words import format_openai_usage
 from tondo.genai_gateway.words import TOOL_MODES, openai_finish_reason, split_data_url
 
 MAX_CHOICES = 128
-_END = b"]}\n\n"
+_CHUNK_SUFFIX = b"]}\n\n"
 # The message field for signed reasoning. Other gateways use the same name.
 THINKING_BLOCKS = "thinking_blocks"
 
@@ -64,22 +64,22 @@ class ChatSurface(Surface):
     def read(self, body: Json) -> ChatRequest:
         fields = Fields(body)
         model = fields.text("model")
-        messages = tuple(map(_message, fields.each("messages")))
+        messages = tuple(map(_parse_message, fields.each("messages")))
         if not messages:
             raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
         options = fields.inner("stream_options", {})
-        choice, extra_choice = _tool_choice(fields.any("tool_choice"))
-        output, extra_output = _output(fields)
+        choice, extra_choice = _parse_tool_choice(fields.any("tool_choice"))
+        output, extra_output = _parse_response_format(fields)
         stream_usage = bool(options.flag("include_usage"))
         extra_options = {"stream_options": options.rest()} if options.rest() else {}
         return ChatRequest(
             schema=OPENAI_CHAT,
             model=model,
             messages=messages,
-            tools=tuple(map(_tool, fields.each("tools", []))),
+            tools=tuple(map(_parse_tool, fields.each("tools", []))),
             tool_choice=choice,
             parallel_tools=fields.flag("parallel_tool_calls"),
-            max_tokens=_max_tokens(fields),
+            max_tokens=_parse_max_tokens(fields),
             temperature=fields.number("temperature"),
             top_p=fields.number("top_p", most=1.0),
             stop=read_stop(fields),
@@ -101,26 +101,26 @@ class ChatSurface(Surface):
             "object": "chat.completion",
             "created": answer.created_s,
             "model": answer.model,
-            "choices": [_choice(n, choice) for n, choice in enumerate(answer.choices)],
+            "choices": [_format_choice(n, choice) for n, choice in enumerate(answer.choices)],
         }
         if answer.usage is not None:
-            data["usage"] = openai_counts(answer.usage)
+            data["usage"] = format_openai_usage(answer.usage)
         return data
 
     def writer(self, request: ChatRequest) -> ChatWriter:
         return ChatWriter(request.stream_usage)
 
 
-def _message(fields: Fields) -> Message:
+def _parse_message(fields: Fields) -> Message:
     role = fields.text("role")
     if role == "tool":
         call = fields.text("tool_call_id")
-        parts: tuple[Part, ...] = (ToolResult(call, _content(fields)),)
+        parts: tuple[Part, ...] = (ToolResult(call, _parse_content(fields)),)
     elif role == "assistant":
-        parts = (*_read_thinking_blocks(fields), *_content(fields), *_refusal(fields))
-        parts += tuple(map(_tool_call, fields.each("tool_calls", [])))
+        parts = (*_read_thinking_blocks(fields), *_parse_content(fields), *_parse_refusal(fields))
+        parts += tuple(map(_parse_tool_call, fields.each("tool_calls", [])))
     elif role in ("system", "developer", "user"):
-        parts = _content(fields)
+        parts = _parse_content(fields)
     elif role == "function":
         # The legacy tool result format, which only OpenAI-compatible servers support.
         role, parts = "tool", (Opaque(OPENAI_CHAT, {"type": "role function", **fields.rest()}),)
@@ -130,11 +130,11 @@ def _message(fields: Fields) -> Message:
     return Message(role, parts, fields.rest() or NOTHING)  # type: ignore[arg-type]
 
 
-def _content(fields: Fields) -> tuple[Part, ...]:
-    return read_content(fields, "content", _part)
+def _parse_content(fields: Fields) -> tuple[Part, ...]:
+    return read_content(fields, "content", _parse_part)
 
 
-def _part(fields: Fields) -> Part:
+def _parse_part(fields: Fields) -> Part:
     kind = fields.text("type")
     if kind == "text":
         return Text(fields.text("text"), fields.rest() or NOTHING)
@@ -143,16 +143,18 @@ def _part(fields: Fields) -> Part:
         fields.done()
         return refusal
     if kind == "image_url":
-        return _image(fields.inner("image_url"), fields.rest())
+        return _parse_image(fields.inner("image_url"), fields.rest())
     if kind == "input_audio":
         audio = fields.inner("input_audio")
         media_type, base64 = f"audio/{audio.text('format')}", audio.text("data")
         audio.done()
         return Media("audio", media_type=media_type, data=base64, extra=fields.rest() or NOTHING)
-    return (_file(fields.data) if kind == "file" else None) or Opaque(OPENAI_CHAT, fields.data)
+    return (_parse_file(fields.data) if kind == "file" else None) or Opaque(
+        OPENAI_CHAT, fields.data
+    )
 
 
-def _file(data: Json) -> Media | None:
+def _parse_file(data: Json) -> Media | None:
     """Parses an inline file. Returns None for stored files and text files.
 
     These stay opaque so that secret scanning reads them like any other field.
@@ -166,7 +168,7 @@ def _file(data: Json) -> Media | None:
     return Media("document", media_type=split[0], data=split[1], extra=extra or NOTHING)
 
 
-def _image(fields: Fields, part_extra: Json) -> Media:
+def _parse_image(fields: Fields, part_extra: Json) -> Media:
     url, detail = fields.text("url"), fields.any("detail")
     details = {"detail": detail, "image_url": fields.rest() or None}
     extra = {
@@ -192,12 +194,12 @@ def _read_thinking_block(fields: Fields) -> Part:
     return Opaque(ANTHROPIC, fields.data)
 
 
-def _refusal(fields: Fields) -> list[Part]:
+def _parse_refusal(fields: Fields) -> list[Part]:
     text = fields.optional_text("refusal")
     return [Refusal(text)] if text else []
 
 
-def _tool_call(fields: Fields) -> Part:
+def _parse_tool_call(fields: Fields) -> Part:
     if fields.text("type", "function") != "function":
         return Opaque(OPENAI_CHAT, fields.data)
     function = fields.inner("function")
@@ -206,7 +208,7 @@ def _tool_call(fields: Fields) -> Part:
     return ToolCall(fields.text("id"), name, arguments, fields.rest() or NOTHING)
 
 
-def _tool(fields: Fields) -> Tool | Opaque:
+def _parse_tool(fields: Fields) -> Tool | Opaque:
     if fields.text("type") != "function":
         return Opaque(OPENAI_CHAT, fields.data)
     function = fields.inner("function")
@@ -219,7 +221,7 @@ def _tool(fields: Fields) -> Tool | Opaque:
     )
 
 
-def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
+def _parse_tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     """Parses ``tool_choice``. OpenAI-specific values are returned as extra fields instead."""
     if value is None:
         return None, {}
@@ -238,7 +240,7 @@ def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     raise Fields({}).wrong("tool_choice", "auto, none, required or an object", value)
 
 
-def _output(fields: Fields) -> tuple[OutputFormat | None, Json]:
+def _parse_response_format(fields: Fields) -> tuple[OutputFormat | None, Json]:
     data = fields.mapping("response_format", {})
     kind = data.get("type", "text")
     if kind == "text":
@@ -262,7 +264,7 @@ def _output(fields: Fields) -> tuple[OutputFormat | None, Json]:
     return output, {}
 
 
-def _max_tokens(fields: Fields) -> int | None:
+def _parse_max_tokens(fields: Fields) -> int | None:
     legacy_limit = fields.integer("max_tokens", least=0)
     limit = fields.integer("max_completion_tokens", least=0)
     if legacy_limit is not None and limit is not None:
@@ -286,18 +288,18 @@ def read_stop(fields: Fields) -> tuple[str, ...]:
     raise fields.wrong("stop", "a string or a list of strings", value)
 
 
-def _choice(index: int, choice: Choice) -> Json:
+def _format_choice(index: int, choice: Choice) -> Json:
     message, reason = (
-        _answer_message(choice.parts),
+        _format_message(choice.parts),
         openai_finish_reason(choice.stop, choice.reason),
     )
     return {"index": index, "message": message, "finish_reason": reason}
 
 
-def _answer_message(parts: tuple[Part, ...]) -> Json:
+def _format_message(parts: tuple[Part, ...]) -> Json:
     """Formats response parts as an assistant message."""
     text = "".join(part.text for part in parts if isinstance(part, Text))
-    calls = list(_tool_calls(parts))
+    calls = list(_format_tool_calls(parts))
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
     reasoning = "".join(part.text for part in parts if isinstance(part, Reasoning))
     has_text = any(isinstance(part, Text) for part in parts)
@@ -308,27 +310,29 @@ def _answer_message(parts: tuple[Part, ...]) -> Json:
     }
     if reasoning:
         data["reasoning_content"] = reasoning
-    thinking_blocks = [block for part in parts if (block := _sealed_reasoning(part)) is not None]
+    thinking_blocks = [
+        block for part in parts if (block := _format_thinking_block(part)) is not None
+    ]
     if thinking_blocks:
         data[THINKING_BLOCKS] = thinking_blocks
     if calls:
         data["tool_calls"] = calls
-    annotations = [page.chat_annotation() for page in _pages(parts)]
+    annotations = [page.chat_annotation() for page in _cited_pages(parts)]
     if annotations:
         data["annotations"] = annotations
     return data
 
 
-def _pages(parts: tuple[Part, ...]) -> Iterator[Page]:
+def _cited_pages(parts: tuple[Part, ...]) -> Iterator[WebCitation]:
     """Yields the cited pages, with offsets relative to the concatenated text."""
     length = 0
     for part in parts:
         if isinstance(part, Text):
-            yield from (page.after(length) for page in pages_in(part.extra, len(part.text)))
+            yield from (page.after(length) for page in parse_citations(part.extra, len(part.text)))
             length += len(part.text)
 
 
-def _sealed_reasoning(part: Part) -> Json | None:
+def _format_thinking_block(part: Part) -> Json | None:
     """Returns the block for signed or encrypted reasoning, or None for any other part."""
     if isinstance(part, Reasoning) and part.signature:
         return {"type": "thinking", "thinking": part.text, "signature": part.signature}
@@ -337,7 +341,7 @@ def _sealed_reasoning(part: Part) -> Json | None:
     return None
 
 
-def _tool_calls(parts: tuple[Part, ...]) -> Iterator[Json]:
+def _format_tool_calls(parts: tuple[Part, ...]) -> Iterator[Json]:
     """Yields the ``tool_calls`` entries of a response, including OpenAI-specific call types."""
     for part in parts:
         if isinstance(part, ToolCall):
@@ -365,7 +369,7 @@ class ChatWriter(StreamWriter):
                 self._prefix,
                 event.choice,
                 orjson.dumps(event.text),
-                _END,
+                _CHUNK_SUFFIX,
             )
         if isinstance(event, Started):
             return self._start(event)
@@ -389,7 +393,7 @@ class ChatWriter(StreamWriter):
     def end(self) -> bytes:
         usage = b""
         if self._with_usage and self._usage is not None:
-            data = {**self._head, "choices": [], "usage": openai_counts(self._usage)}
+            data = {**self._head, "choices": [], "usage": format_openai_usage(self._usage)}
             usage = data_event(orjson.dumps(data))
         return usage + b"data: [DONE]\n\n"
 
@@ -400,7 +404,7 @@ class ChatWriter(StreamWriter):
 
     def _thinking_chunk(self, part: Part, choice: int = 0) -> bytes:
         """Encodes signed or encrypted reasoning as one block, so clients need not assemble it."""
-        block = _sealed_reasoning(part)
+        block = _format_thinking_block(part)
         return (
             self._chunk(Unknown(OPENAI_CHAT, {THINKING_BLOCKS: [block]}, choice)) if block else b""
         )
@@ -425,13 +429,13 @@ class ChatWriter(StreamWriter):
             initial_fields = {"role": "assistant", "content": ""}
         choice = {
             "index": index,
-            "delta": {**initial_fields, **_delta(event)},
+            "delta": {**initial_fields, **_format_delta(event)},
             "finish_reason": finish,
         }
-        return self._prefix + orjson.dumps(choice) + _END
+        return self._prefix + orjson.dumps(choice) + _CHUNK_SUFFIX
 
 
-def _delta(event: Event) -> dict[str, Any]:
+def _format_delta(event: Event) -> dict[str, Any]:
     if isinstance(event, TextDelta):
         return {"content": event.text}
     if isinstance(event, ReasoningDelta):

@@ -22,7 +22,7 @@ from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import data_event
 from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, read_stop
 from tondo.genai_gateway.surfaces.surface import Surface
-from tondo.genai_gateway.usage_words import openai_counts
+from tondo.genai_gateway.usage_words import format_openai_usage
 from tondo.genai_gateway.words import openai_finish_reason
 
 _UNSUPPORTED_PROMPT = "a prompt that is not one text"
@@ -41,7 +41,7 @@ class CompletionsSurface(Surface):
     def read(self, body: Json) -> ChatRequest:
         fields = Fields(body)
         options = fields.inner("stream_options", {})
-        prompts = _prompts(fields)
+        prompts = _parse_prompts(fields)
         # Only a single string prompt can be translated to a chat request.
         extra = (
             {}
@@ -70,12 +70,14 @@ class CompletionsSurface(Surface):
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
         choices = [
-            _choice(n, _text(choice), openai_finish_reason(choice.stop, choice.reason))
+            _format_choice(
+                n, _choice_text(choice), openai_finish_reason(choice.stop, choice.reason)
+            )
             for n, choice in enumerate(answer.choices)
         ]
-        data = {**_head(answer.id, answer.created_s, answer.model), "choices": choices}
+        data = {**_response_metadata(answer.id, answer.created_s, answer.model), "choices": choices}
         if answer.usage is not None:
-            data["usage"] = openai_counts(answer.usage)
+            data["usage"] = format_openai_usage(answer.usage)
         return data
 
     def writer(self, request: ChatRequest) -> CompletionsWriter:
@@ -87,13 +89,13 @@ class CompletionsWriter(ChatWriter):
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
-            return self._encode(_choice(event.choice, event.text, None))
+            return self._encode(_format_choice(event.choice, event.text, None))
         if isinstance(event, Finished):
             return self._encode(
-                _choice(event.choice, "", openai_finish_reason(event.stop, event.reason))
+                _format_choice(event.choice, "", openai_finish_reason(event.stop, event.reason))
             )
         if isinstance(event, Started):
-            self._head = _head(event.id, event.created_s, event.model)
+            self._head = _response_metadata(event.id, event.created_s, event.model)
         elif isinstance(event, UsageReported):
             self._usage = event.usage
         return b""
@@ -102,12 +104,12 @@ class CompletionsWriter(ChatWriter):
         return data_event(orjson.dumps({**self._head, "choices": [choice]}))
 
 
-def _prompts(fields: Fields) -> list[Part]:
+def _parse_prompts(fields: Fields) -> list[Part]:
     """Parses the prompts, which are strings or lists of token IDs."""
     prompt = fields.any("prompt")
     if prompt is None:
         raise fields.missing("prompt")
-    if isinstance(prompt, str) or _is_tokens(prompt):
+    if isinstance(prompt, str) or _is_token_list(prompt):
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
         raise fields.wrong("prompt", "a string or a list of strings", prompt)
@@ -117,12 +119,12 @@ def _prompts(fields: Fields) -> list[Part]:
 def _read_prompt(prompt: Any, fields: Fields) -> Part:
     if isinstance(prompt, str):
         return Text(prompt)
-    if _is_tokens(prompt):
+    if _is_token_list(prompt):
         return Opaque(OPENAI_COMPLETIONS, {"type": "token numbers", "tokens": prompt})
     raise fields.wrong("prompt", "a string or a list of strings", prompt)
 
 
-def _is_tokens(prompt: Any) -> bool:
+def _is_token_list(prompt: Any) -> bool:
     return isinstance(prompt, list) and bool(prompt) and all(type(each) is int for each in prompt)
 
 
@@ -131,13 +133,13 @@ def _active_settings(settings: Json) -> Json:
     return {name: value for name, value in settings.items() if value or name == "logprobs"}
 
 
-def _head(id_: str, created_s: int, model: str) -> Json:
+def _response_metadata(id_: str, created_s: int, model: str) -> Json:
     return {"id": id_, "object": "text_completion", "created": created_s, "model": model}
 
 
-def _choice(index: int, text: str, finish: str | None) -> Json:
+def _format_choice(index: int, text: str, finish: str | None) -> Json:
     return {"index": index, "text": text, "logprobs": None, "finish_reason": finish}
 
 
-def _text(choice: Choice) -> str:
+def _choice_text(choice: Choice) -> str:
     return "".join(part.text for part in choice.parts if isinstance(part, Text))

@@ -21,7 +21,7 @@ def read_embedding(body: Json) -> EmbeddingRequest:
         raise fields.wrong("encoding_format", "float or base64", encoding)
     return EmbeddingRequest(
         model=fields.text("model"),
-        inputs=_inputs(fields),
+        inputs=_parse_inputs(fields),
         dimensions=fields.integer("dimensions", least=1),
         base64=encoding == "base64",
         user=fields.text("user", ""),
@@ -29,7 +29,7 @@ def read_embedding(body: Json) -> EmbeddingRequest:
     )
 
 
-def embedding_data(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
+def format_embedding_response(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
     """Builds the response body in the requested encoding."""
     rows = [
         {"object": "embedding", "index": n, "embedding": _encode_vector(vector, request.base64)}
@@ -39,7 +39,7 @@ def embedding_data(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
     return {"object": "list", "data": rows, "model": answer.model, "usage": usage}
 
 
-def _inputs(fields: Fields) -> tuple[str | list[int], ...]:
+def _parse_inputs(fields: Fields) -> tuple[str | list[int], ...]:
     inputs = fields.any("input")
     if inputs is None:
         raise fields.missing("input")

@@ -7,7 +7,7 @@ from typing import Any
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in
+from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     NOTHING,
@@ -45,7 +45,7 @@ from tondo.genai_gateway.problems import anthropic_problem
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import named_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content, read_tool
-from tondo.genai_gateway.usage_words import anthropic_counts
+from tondo.genai_gateway.usage_words import format_anthropic_usage
 from tondo.genai_gateway.words import anthropic_stop_reason
 
 _MODES = {"auto": "auto", "any": "any", "none": "none", "tool": "one"}
@@ -60,31 +60,31 @@ class MessagesSurface(Surface):
         """Parses a request. With ``count``, ``max_tokens`` is optional. Raises BadRequest."""
         fields = Fields(body)
         model = fields.text("model")
-        system = _blocks(fields, "system")
-        messages = tuple(map(_message, fields.each("messages")))
+        system = _parse_blocks(fields, "system")
+        messages = tuple(map(_parse_message, fields.each("messages")))
         if not messages:
             raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
         max_tokens = fields.integer("max_tokens", least=0)
         if max_tokens is None and not count:
             raise fields.missing("max_tokens")
-        choice, parallel = _tool_choice(fields)
+        choice, parallel = _parse_tool_choice(fields)
         metadata = dict(fields.mapping("metadata", {}))
         user = str(metadata.pop("user_id", None) or "")
         extra_metadata = {"metadata": metadata} if metadata else {}
-        output, effort, extra_output = _output(fields)
-        budget, extra_thinking = _thinking(fields)
+        output, effort, extra_output = _parse_output_config(fields)
+        budget, extra_thinking = _parse_thinking(fields)
         return ChatRequest(
             schema=ANTHROPIC,
             model=model,
             messages=(Message("system", system), *messages) if system else messages,
-            tools=tuple(map(_tool, fields.each("tools", []))),
+            tools=tuple(map(_parse_tool, fields.each("tools", []))),
             tool_choice=choice,
             parallel_tools=parallel,
             max_tokens=max_tokens,
             temperature=fields.number("temperature", most=1.0),
             top_p=fields.number("top_p", most=1.0),
             top_k=fields.integer("top_k", least=0),
-            stop=_stop(fields),
+            stop=_parse_stop_sequences(fields),
             output=output,
             effort=effort,
             thinking_budget=budget,
@@ -104,10 +104,10 @@ class MessagesSurface(Surface):
             "type": "message",
             "role": "assistant",
             "model": answer.model,
-            "content": [block for part in choice.parts for block in _answer_blocks(part)],
+            "content": [block for part in choice.parts for block in _format_blocks(part)],
             "stop_reason": anthropic_stop_reason(choice.stop, has_tool_calls, choice.reason),
             "stop_sequence": choice.stop_sequence or None,
-            "usage": anthropic_counts(answer.usage or Usage()),
+            "usage": format_anthropic_usage(answer.usage or Usage()),
         }
 
     def writer(self, request: ChatRequest) -> MessagesWriter:
@@ -128,29 +128,29 @@ def reject_removed_fields(body: Json) -> None:
             )
 
 
-def _message(fields: Fields) -> Message:
+def _parse_message(fields: Fields) -> Message:
     role = fields.text("role")
     if role not in ("user", "assistant", "system"):
         raise fields.wrong("role", "user, assistant or system", role)
-    return Message(role, _blocks(fields, "content"), fields.rest() or NOTHING)  # type: ignore[arg-type]
+    return Message(role, _parse_blocks(fields, "content"), fields.rest() or NOTHING)  # type: ignore[arg-type]
 
 
-def _blocks(fields: Fields, name: str) -> tuple[Part, ...]:
-    return read_content(fields, name, _block, "blocks")
+def _parse_blocks(fields: Fields, name: str) -> tuple[Part, ...]:
+    return read_content(fields, name, _parse_block, "blocks")
 
 
-def _block(fields: Fields) -> Part:
+def _parse_block(fields: Fields) -> Part:
     kind = fields.text("type")
     if kind == "text":
         return Text(fields.text("text"), fields.rest() or NOTHING)
     if kind in ("image", "document"):
-        return _media(kind, fields)
+        return _parse_media(kind, fields)
     if kind == "tool_use":
         arguments = orjson.dumps(fields.mapping("input")).decode()
         id_, name = fields.text("id"), fields.text("name")
         return ToolCall(id_, name, arguments, fields.rest() or NOTHING)
     if kind == "tool_result":
-        call, parts = fields.text("tool_use_id"), _blocks(fields, "content")
+        call, parts = fields.text("tool_use_id"), _parse_blocks(fields, "content")
         return ToolResult(call, parts, bool(fields.flag("is_error")), fields.rest() or NOTHING)
     if kind == "thinking":
         reasoning = Reasoning(fields.text("thinking"), fields.text("signature", ""))
@@ -159,7 +159,7 @@ def _block(fields: Fields) -> Part:
     return Opaque(ANTHROPIC, fields.data)
 
 
-def _media(kind: Any, fields: Fields) -> Part:
+def _parse_media(kind: Any, fields: Fields) -> Part:
     source = fields.inner("source")
     origin = source.text("type")
     extra = fields.rest() or NOTHING
@@ -174,13 +174,13 @@ def _media(kind: Any, fields: Fields) -> Part:
     return media
 
 
-def _tool(fields: Fields) -> Tool | Opaque:
+def _parse_tool(fields: Fields) -> Tool | Opaque:
     if fields.text("type", "custom") != "custom":
         return Opaque(ANTHROPIC, fields.data)
     return read_tool(fields, "input_schema")
 
 
-def _tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
+def _parse_tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
     """Parses ``tool_choice``. Returns the choice and whether parallel calls are allowed."""
     choice = fields.inner("tool_choice", {})
     if not choice.data:
@@ -194,7 +194,7 @@ def _tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
     return ToolChoice(_MODES[kind], name), None if serial is None else not serial  # type: ignore[arg-type]
 
 
-def _output(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
+def _parse_output_config(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
     """Parses ``output_config`` into the output format, reasoning effort and extra fields."""
     config = fields.inner("output_config", {})
     format_data = config.mapping("format", {}) or fields.mapping("output_format", {})
@@ -210,34 +210,34 @@ def _output(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
     return output, effort, {"output_config": extra_output} if extra_output else {}
 
 
-def _thinking(fields: Fields) -> tuple[int | None, Json]:
+def _parse_thinking(fields: Fields) -> tuple[int | None, Json]:
     data = fields.mapping("thinking", {})
     if data.keys() == {"type", "budget_tokens"} and data["type"] == "enabled":
         return Fields(data, "thinking").integer("budget_tokens", least=1), {}
     return None, {"thinking": data} if data else {}
 
 
-def _stop(fields: Fields) -> tuple[str, ...]:
+def _parse_stop_sequences(fields: Fields) -> tuple[str, ...]:
     sequences = fields.items("stop_sequences", [])
     if not all(isinstance(word, str) for word in sequences):
         raise fields.wrong("stop_sequences", "a list of strings", sequences)
     return tuple(sequences)
 
 
-def _answer_blocks(part: Part) -> Iterator[Json]:
+def _format_blocks(part: Part) -> Iterator[Json]:
     if isinstance(part, Text):
-        citations = [page.citation() for page in pages_in(part.extra, len(part.text))]
+        citations = [page.citation() for page in parse_citations(part.extra, len(part.text))]
         yield {"type": "text", "text": part.text, **({"citations": citations} if citations else {})}
     elif isinstance(part, Refusal):
         yield {"type": "text", "text": part.text}
     elif isinstance(part, Reasoning):
         yield {"type": "thinking", "thinking": part.text, "signature": part.signature}
     elif isinstance(part, ToolCall):
-        call = {"id": part.id, "name": part.name, "input": _tool_input(part.arguments)}
+        call = {"id": part.id, "name": part.name, "input": _parse_tool_input(part.arguments)}
         yield {**part.extra, "type": "tool_use", **call}
 
 
-def _tool_input(arguments: str) -> Json:
+def _parse_tool_input(arguments: str) -> Json:
     """Parses tool arguments, wrapping anything but a JSON object in an ``arguments`` key."""
     try:
         data = orjson.loads(arguments or "{}")
@@ -266,7 +266,7 @@ class MessagesWriter(StreamWriter):
             return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ToolDelta):
             delta = {"type": "input_json_delta", "partial_json": event.arguments}
-            return _delta(self._tools[event.index], delta)
+            return _encode_delta(self._tools[event.index], delta)
         if isinstance(event, Started):
             return self._start(event)
         return self._write_other(event)
@@ -281,9 +281,9 @@ class MessagesWriter(StreamWriter):
                 ),
                 "stop_sequence": finished.stop_sequence or None,
             },
-            "usage": anthropic_counts(self._usage),
+            "usage": format_anthropic_usage(self._usage),
         }
-        return self._close_all() + _event(delta) + _event({"type": "message_stop"})
+        return self._close_all() + _encode_event(delta) + _encode_event({"type": "message_stop"})
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         return named_event("error", orjson.dumps(anthropic_problem(error, request_id)))
@@ -298,7 +298,7 @@ class MessagesWriter(StreamWriter):
         if isinstance(event, Cited):
             prefix, index = self._open_text("text")
             deltas = [{"type": "citations_delta", "citation": p.citation()} for p in event.pages]
-            return prefix + b"".join(_delta(index, delta) for delta in deltas)
+            return prefix + b"".join(_encode_delta(index, delta) for delta in deltas)
         if isinstance(event, UsageReported):
             self._usage = event.usage
         elif isinstance(event, Finished):
@@ -316,23 +316,25 @@ class MessagesWriter(StreamWriter):
             "content": [],
             "stop_reason": None,
             "stop_sequence": None,
-            "usage": anthropic_counts(self._usage),
+            "usage": format_anthropic_usage(self._usage),
         }
-        return _event({"type": "message_start", "message": message})
+        return _encode_event({"type": "message_start", "message": message})
 
     def _write_text(self, kind: str, delta: str, text: str) -> bytes:
         prefix, index = self._open_text(kind)
         if not text:
             return prefix
         name = "thinking" if kind == "thinking" else "text"
-        return prefix + _delta(index, {"type": delta, name: text})
+        return prefix + _encode_delta(index, {"type": delta, name: text})
 
     def _write_reasoning(self, event: ReasoningDelta) -> bytes:
         text = self._write_text("thinking", "thinking_delta", event.text)
         if not event.signature:
             return text
         _, index = self._open_text("thinking")
-        signature_event = _delta(index, {"type": "signature_delta", "signature": event.signature})
+        signature_event = _encode_delta(
+            index, {"type": "signature_delta", "signature": event.signature}
+        )
         return text + signature_event + self._close_text()
 
     def _open_text(self, kind: str) -> tuple[bytes, int]:
@@ -357,25 +359,25 @@ class MessagesWriter(StreamWriter):
         index = self._next
         self._next += 1
         event = {"type": "content_block_start", "index": index, "content_block": block}
-        return _event(event), index
+        return _encode_event(event), index
 
     def _close_text(self) -> bytes:
         if self._text_block is None:
             return b""
         index, self._text_block = self._text_block[1], None
-        return _event({"type": "content_block_stop", "index": index})
+        return _encode_event({"type": "content_block_stop", "index": index})
 
     def _close_all(self) -> bytes:
         stop_events = self._close_text()
         for index in self._tools.values():
-            stop_events += _event({"type": "content_block_stop", "index": index})
+            stop_events += _encode_event({"type": "content_block_stop", "index": index})
         self._tools = {}
         return stop_events
 
 
-def _delta(index: int, delta: Json) -> bytes:
-    return _event({"type": "content_block_delta", "index": index, "delta": delta})
+def _encode_delta(index: int, delta: Json) -> bytes:
+    return _encode_event({"type": "content_block_delta", "index": index, "delta": delta})
 
 
-def _event(data: Json) -> bytes:
+def _encode_event(data: Json) -> bytes:
     return named_event(str(data["type"]), orjson.dumps(data))

@@ -55,7 +55,7 @@ class Endpoint:
         return {**body, BETA: betas} if betas else body
 
 
-_POST = {
+_POST_ENDPOINTS = {
     "/v1/chat/completions": Endpoint("chat", "chat", _CHAT, "chat"),
     "/v1/completions": Endpoint("chat", "completions", CompletionsSurface(), "chat"),
     "/v1/responses": Endpoint("chat", "responses", ResponsesSurface(), "chat"),
@@ -71,8 +71,8 @@ _HEALTH = Endpoint("health", "health", _CHAT, "models")
 
 def resolve_endpoint(method: str, path: str) -> Endpoint:
     """Returns the endpoint for an HTTP method and path. Raises NotFound if none matches."""
-    if method == "POST" and path in _POST:
-        return _POST[path]
+    if method == "POST" and path in _POST_ENDPOINTS:
+        return _POST_ENDPOINTS[path]
     if method == "GET":
         if path == "/v1/models":
             return _MODELS
@@ -82,7 +82,7 @@ def resolve_endpoint(method: str, path: str) -> Endpoint:
             return _HEALTH
     raise NotFound(
         f"{method} {path} is not a gateway endpoint",
-        f"Use POST {', '.join(_POST)}, or GET /v1/models.",
+        f"Use POST {', '.join(_POST_ENDPOINTS)}, or GET /v1/models.",
     )
 
 

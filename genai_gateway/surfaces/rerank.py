@@ -20,7 +20,7 @@ def read_rerank(body: Json) -> RerankRequest:
     if len(documents) > _MAX_DOCUMENTS:
         message = f"more than {_MAX_DOCUMENTS:,} documents: {len(documents):,}"
         raise BadRequest(message, "Split the documents across multiple requests.", "documents")
-    texts = [_text(fields, index, document) for index, document in enumerate(documents)]
+    texts = [_document_text(fields, index, document) for index, document in enumerate(documents)]
     return RerankRequest(
         model=fields.text("model"),
         inputs=(query, *texts),
@@ -30,7 +30,7 @@ def read_rerank(body: Json) -> RerankRequest:
     )
 
 
-def rerank_data(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
+def format_rerank_response(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
     """Builds the response body, with the most relevant documents first."""
     ranked = sorted(enumerate(answer.scores), key=lambda each: -each[1])[: request.top]
     results: list[Json] = [{"index": n, "relevance_score": score} for n, score in ranked]
@@ -41,7 +41,7 @@ def rerank_data(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
     return {"id": id_, "model": answer.model, "results": results, "usage": usage}
 
 
-def _text(fields: Fields, index: int, document: Any) -> str:
+def _document_text(fields: Fields, index: int, document: Any) -> str:
     text = document.get("text") if isinstance(document, dict) else document
     if not isinstance(text, str):
         raise fields.wrong(f"documents[{index}]", "a string", document)

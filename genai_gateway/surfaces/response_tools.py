@@ -25,7 +25,11 @@ from tondo.genai_gateway.surfaces.surface import read_tool
 
 # The only argument of a custom tool.
 _INPUT = "input"
-_TEXT = {"type": "object", "properties": {_INPUT: {"type": "string"}}, "required": [_INPUT]}
+_CUSTOM_TOOL_SCHEMA = {
+    "type": "object",
+    "properties": {_INPUT: {"type": "string"}},
+    "required": [_INPUT],
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +54,7 @@ def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
                 function = read_tool(inner, "parameters", {})
                 yield replace(function, name=_qualified_name(namespace, function.name))
         elif kind == "custom":
-            yield _function(tool)
+            yield _custom_tool_to_function(tool)
         else:
             yield Opaque(OPENAI_RESPONSES, tool.data)
 
@@ -62,7 +66,7 @@ def read_call(fields: Fields) -> ToolCall:
     return ToolCall(call_id, _qualified_name(namespace, name), arguments)
 
 
-def read_text_call(fields: Fields) -> ToolCall:
+def read_custom_tool_call(fields: Fields) -> ToolCall:
     """Parses a custom tool call from an earlier turn. Raises BadRequest."""
     call_id, name, text = map(fields.text, ("call_id", "name", "input"))
     return ToolCall(call_id, name, orjson.dumps({_INPUT: text}).decode())
@@ -104,13 +108,13 @@ def _qualified_name(namespace: str, name: str) -> str:
     return f"{namespace.rstrip('_')}__{name}"[-64:] if namespace else name
 
 
-def _function(tool: Fields) -> Tool:
+def _custom_tool_to_function(tool: Fields) -> Tool:
     """Converts a custom tool to a function, with its grammar in the description."""
     text, spec = tool.text("description", ""), tool.mapping("format", {})
     grammar = spec.get("definition")
     if grammar:
         text += f"\n\nThe input must follow this {spec.get('syntax', '')} grammar:\n{grammar}"
-    return Tool(tool.text("name"), text.strip(), _TEXT, extra=tool.rest())
+    return Tool(tool.text("name"), text.strip(), _CUSTOM_TOOL_SCHEMA, extra=tool.rest())
 
 
 def _declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDeclaration]]:

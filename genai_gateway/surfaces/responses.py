@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in
+from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
     NOTHING,
     OPENAI_RESPONSES,
@@ -57,20 +57,20 @@ from tondo.genai_gateway.surfaces.response_tools import (
     ClientTools,
     extract_tool_input,
     read_call,
-    read_text_call,
+    read_custom_tool_call,
     read_tools,
 )
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
-from tondo.genai_gateway.usage_words import RESPONSES, openai_counts
+from tondo.genai_gateway.usage_words import RESPONSES, format_openai_usage
 from tondo.genai_gateway.words import TOOL_MODES, format_tool_choice, split_data_url
 
-_STATEFUL = ("background", "conversation", "previous_response_id", "prompt")
-_INCOMPLETE: dict[StopReason, str] = {
+_STATEFUL_FIELDS = ("background", "conversation", "previous_response_id", "prompt")
+_INCOMPLETE_REASONS: dict[StopReason, str] = {
     "length": "max_output_tokens",
     "pause": "max_output_tokens",
     "filter": "content_filter",
 }
-_DELTA = {
+_DELTA_EVENT_TYPES = {
     "text": "response.output_text.delta",
     "refusal": "response.refusal.delta",
     "tool": "response.function_call_arguments.delta",
@@ -92,14 +92,14 @@ class ResponsesSurface(Surface):
     def read(self, body: Json) -> ChatRequest:
         fields = Fields(body)
         model = fields.text("model")
-        _refuse_stateful(fields)
+        _reject_stateful_fields(fields)
         instructions = fields.optional_text("instructions")
-        messages = _input(fields)
+        messages = _parse_input(fields)
         if instructions:
             messages.insert(0, Message("system", (Text(instructions),)))
         text_config, reasoning = fields.inner("text", {}), fields.inner("reasoning", {})
-        choice, extra_choice = _tool_choice(fields.any("tool_choice"))
-        effort, output = reasoning.optional_text("effort"), _output(text_config)
+        choice, extra_choice = _parse_tool_choice(fields.any("tool_choice"))
+        effort, output = reasoning.optional_text("effort"), _parse_output_format(text_config)
         extra_settings = {"text": text_config.rest(), "reasoning": reasoning.rest()}
         return ChatRequest(
             schema=OPENAI_RESPONSES,
@@ -126,15 +126,15 @@ class ResponsesSurface(Surface):
         choice = answer.choices[0]
         tools = ClientTools(request.document)
         output = [tools.item(item) for item in _output_items(choice, answer.id)]
-        head = _response_head(answer.id, answer.model, answer.created_s, request)
+        head = _initial_response(answer.id, answer.model, answer.created_s, request)
         return {**head, **_final_fields(choice.stop, choice.reason, output, answer.usage)}
 
     def writer(self, request: ChatRequest) -> ResponsesWriter:
         return ResponsesWriter(request)
 
 
-def _refuse_stateful(fields: Fields) -> None:
-    for name in _STATEFUL:
+def _reject_stateful_fields(fields: Fields) -> None:
+    for name in _STATEFUL_FIELDS:
         if fields.any(name):
             raise BadRequest(
                 f"{name} requires stored conversations, which the gateway does not support",
@@ -143,7 +143,7 @@ def _refuse_stateful(fields: Fields) -> None:
             )
 
 
-def _input(fields: Fields) -> list[Message]:
+def _parse_input(fields: Fields) -> list[Message]:
     items = fields.any("input")
     if isinstance(items, str):
         return [Message("user", (Text(items),))]
@@ -153,7 +153,7 @@ def _input(fields: Fields) -> list[Message]:
         raise fields.wrong("input", "a string or a list", items)
     messages: list[Message] = []
     for n, data in enumerate(items):
-        message = _item(Fields(data, f"input[{n}]"))
+        message = _parse_item(Fields(data, f"input[{n}]"))
         last = messages[-1] if messages else None
         # The assistant's text, reasoning and tool calls are separate items, but one turn.
         if last is not None and last.role == message.role == "assistant" and not last.extra:
@@ -163,28 +163,28 @@ def _input(fields: Fields) -> list[Message]:
     return messages
 
 
-def _item(fields: Fields) -> Message:
+def _parse_item(fields: Fields) -> Message:
     kind = fields.text("type", "message")
     if kind == "message":
-        return _message(fields)
+        return _parse_message(fields)
     if kind == "function_call":
         call = read_call(fields)
         return Message("assistant", (replace(call, extra=_extra_fields(fields)),))
     if kind == "custom_tool_call":
-        return Message("assistant", (read_text_call(fields),))
+        return Message("assistant", (read_custom_tool_call(fields),))
     if kind in ("function_call_output", "custom_tool_call_output"):
-        call_id, parts = fields.text("call_id"), _content(fields, "output")
+        call_id, parts = fields.text("call_id"), _parse_content(fields, "output")
         return Message("tool", (ToolResult(call_id, parts, extra=_extra_fields(fields)),))
     if kind == "reasoning":
-        return Message("assistant", (_reasoning(fields.data),))
+        return Message("assistant", (_parse_reasoning(fields.data),))
     return Message("assistant", (Opaque(OPENAI_RESPONSES, fields.data),))
 
 
-def _message(fields: Fields) -> Message:
+def _parse_message(fields: Fields) -> Message:
     role = fields.text("role")
     if role not in ("system", "developer", "user", "assistant"):
         raise fields.wrong("role", "system, developer, user or assistant", role)
-    return Message(role, _content(fields, "content"), _extra_fields(fields))  # type: ignore[arg-type]
+    return Message(role, _parse_content(fields, "content"), _extra_fields(fields))  # type: ignore[arg-type]
 
 
 def _extra_fields(fields: Fields) -> Extra:
@@ -193,13 +193,13 @@ def _extra_fields(fields: Fields) -> Extra:
     return fields.rest() or NOTHING
 
 
-def _content(fields: Fields, name: str) -> tuple[Part, ...]:
+def _parse_content(fields: Fields, name: str) -> tuple[Part, ...]:
     if fields.data.get(name) is None:
         raise fields.wrong(name, "a string or a list of parts", None)
-    return read_content(fields, name, _part)
+    return read_content(fields, name, _parse_part)
 
 
-def _part(fields: Fields) -> Part:
+def _parse_part(fields: Fields) -> Part:
     kind = fields.text("type")
     if kind in ("input_text", "output_text", "text"):
         text = fields.text("text")
@@ -211,13 +211,13 @@ def _part(fields: Fields) -> Part:
         fields.done()
         return refusal
     if kind == "input_image" and isinstance(fields.data.get("image_url"), str):
-        return _media("image", fields.text("image_url"), fields.rest())
+        return _parse_media("image", fields.text("image_url"), fields.rest())
     if kind == "input_file" and isinstance(fields.data.get("file_data"), str):
-        return _media("document", fields.text("file_data"), fields.rest())
+        return _parse_media("document", fields.text("file_data"), fields.rest())
     return Opaque(OPENAI_RESPONSES, fields.data)
 
 
-def _media(kind: Any, url: str, extra: Extra) -> Media:
+def _parse_media(kind: Any, url: str, extra: Extra) -> Media:
     extra = extra or NOTHING
     split = split_data_url(url)
     if split is None:
@@ -225,7 +225,7 @@ def _media(kind: Any, url: str, extra: Extra) -> Media:
     return Media(kind, media_type=split[0], data=split[1], extra=extra)
 
 
-def _reasoning(data: Json) -> Part:
+def _parse_reasoning(data: Json) -> Part:
     """Parses a reasoning item created by OpenAI or by ``_reasoning_item``."""
     encrypted_content = data.get("encrypted_content")
     if not encrypted_content:
@@ -242,7 +242,7 @@ def _reasoning(data: Json) -> Part:
     return Opaque(OPENAI_RESPONSES, data)
 
 
-def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
+def _parse_tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     if value is None:
         return None, {}
     if isinstance(value, str) and value in TOOL_MODES:
@@ -254,7 +254,7 @@ def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     raise Fields({}).wrong("tool_choice", "auto, none, required or an object", value)
 
 
-def _output(text_config: Fields) -> OutputFormat | None:
+def _parse_output_format(text_config: Fields) -> OutputFormat | None:
     data = Fields(text_config.mapping("format", {"type": "text"}), "text.format")
     kind = data.text("type")
     if kind == "text":
@@ -269,7 +269,7 @@ def _output(text_config: Fields) -> OutputFormat | None:
     raise data.wrong("type", "text, json_object or json_schema", kind)
 
 
-def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -> Json:
+def _initial_response(id_: str, model: str, created_s: int, request: ChatRequest) -> Json:
     """Builds an ``in_progress`` response with the request's settings and no output."""
     return {
         "id": id_,
@@ -288,9 +288,9 @@ def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -
         "reasoning": {"effort": request.effort, "summary": None},
         "store": False,
         "temperature": request.temperature,
-        "text": {"format": _format(request)},
+        "text": {"format": _text_format(request)},
         "tool_choice": format_tool_choice(request.tool_choice) or "auto",
-        "tools": [_tool_data(tool) for tool in request.tools],
+        "tools": [_format_tool(tool) for tool in request.tools],
         "top_p": request.top_p,
         "truncation": "disabled",
         "usage": None,
@@ -301,12 +301,12 @@ def _final_fields(
     stop: StopReason, reason: str, output: Sequence[Json], usage: Usage | None
 ) -> Json:
     """Returns the status, output and usage fields of a finished response."""
-    reason = (reason or "error") if stop == "other" else _INCOMPLETE.get(stop, "")
+    reason = (reason or "error") if stop == "other" else _INCOMPLETE_REASONS.get(stop, "")
     return {
         "status": "incomplete" if reason else "completed",
         "incomplete_details": {"reason": reason} if reason else None,
         "output": list(output),
-        "usage": openai_counts(usage, RESPONSES) if usage is not None else None,
+        "usage": format_openai_usage(usage, RESPONSES) if usage is not None else None,
     }
 
 
@@ -334,7 +334,7 @@ def _content_part(part: Part) -> Json:
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     text, extra = (part.text, part.extra) if isinstance(part, Text) else ("", NOTHING)
-    annotations = [page.annotation() for page in pages_in(extra, len(text))]
+    annotations = [page.annotation() for page in parse_citations(extra, len(text))]
     return {"type": "output_text", "text": text, "annotations": annotations, "logprobs": []}
 
 
@@ -376,7 +376,7 @@ def _reasoning_item(id_: str, text: str, signature: str) -> Json:
     return item
 
 
-def _format(request: ChatRequest) -> Json:
+def _text_format(request: ChatRequest) -> Json:
     output = request.output
     if output is None:
         return {"type": "text"}
@@ -390,7 +390,7 @@ def _format(request: ChatRequest) -> Json:
     }
 
 
-def _tool_data(tool: Tool | Opaque) -> Json:
+def _format_tool(tool: Tool | Opaque) -> Json:
     if isinstance(tool, Opaque):
         return tool.data
     return {
@@ -500,7 +500,7 @@ class ResponsesWriter(StreamWriter):
             call.call_id, call.name, call.extra = event.id, event.name, event.extra
             yield self._item_added_event(call)
         elif isinstance(event, Cited):
-            yield from self._cite(event)
+            yield from self._write_citations(event)
         elif isinstance(event, UsageReported):
             self._usage = event.usage
         elif isinstance(event, Finished):
@@ -508,7 +508,7 @@ class ResponsesWriter(StreamWriter):
             yield from self._close_all()
 
     def _start(self, event: Started) -> Iterator[bytes]:
-        head = _response_head(event.id, event.model, event.created_s, self._request)
+        head = _initial_response(event.id, event.model, event.created_s, self._request)
         self._head = head
         yield self._event("response.created", {"response": head})
         yield self._event("response.in_progress", {"response": head})
@@ -522,7 +522,7 @@ class ResponsesWriter(StreamWriter):
         if text:
             yield self._write_delta(self._text_item, text)
 
-    def _cite(self, event: Cited) -> Iterator[bytes]:
+    def _write_citations(self, event: Cited) -> Iterator[bytes]:
         """Adds citations to the open text item, with offsets relative to that item."""
         yield from self._write_text("text", "")
         item = self._text_item
@@ -554,7 +554,7 @@ class ResponsesWriter(StreamWriter):
         if item.kind == "tool" and self._tools.takes_text(item.name):
             # The text cannot be extracted from partial JSON, so it is sent when the call ends.
             return b""
-        return self._event(_DELTA[item.kind], {**item.location, "delta": text})
+        return self._event(_DELTA_EVENT_TYPES[item.kind], {**item.location, "delta": text})
 
     def _part(self, stage: str, item: _OutputItem) -> bytes:
         location = {name: value for name, value in item.location.items() if name != "logprobs"}
@@ -566,7 +566,7 @@ class ResponsesWriter(StreamWriter):
         if item is None:
             return
         content = "refusal" if item.kind == "refusal" else "text"
-        name = _DELTA[item.kind].removesuffix("delta") + "done"
+        name = _DELTA_EVENT_TYPES[item.kind].removesuffix("delta") + "done"
         yield self._event(name, {**item.location, content: item.text})
         yield self._part("done", item)
         yield self._finish(item)

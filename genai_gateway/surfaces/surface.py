@@ -24,7 +24,7 @@ from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.events import Event, Native
 from tondo.genai_gateway.problems import openai_problem
 from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import data_event, event_as_sent, named_event
+from tondo.genai_gateway.sse import data_event, encode_raw_event, named_event
 
 _TIMESTAMP_FIELDS = {
     OPENAI_CHAT: "created",
@@ -104,7 +104,7 @@ def read_content(
     return tuple(read_part(Fields(data, f"{path}[{n}]")) for n, data in enumerate(content))
 
 
-def native_answer(answer: Answer, schema: str) -> Json | None:
+def passthrough_response(answer: Answer, schema: str) -> Json | None:
     """Returns the provider's response body, filling in a missing ID, model or timestamp.
 
     Returns None if the provider and the client use different schemas.
@@ -137,7 +137,7 @@ class NativeWriter:
             return b""
         data = self._latest = event.data
         if event.name or b"\n" in data:
-            return event_as_sent(event.name, data)
+            return encode_raw_event(event.name, data)
         return b"data: %b\n\n" % data
 
     def end(self) -> bytes:

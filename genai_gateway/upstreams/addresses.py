@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from tondo.genai_gateway.errors import ConfigurationError, UpstreamFailed
 
 # Metadata services that are not link-local: AWS and Google (IPv6), Alibaba, Oracle, Azure.
-_METADATA = frozenset(
+_METADATA_ADDRESSES = frozenset(
     {"fd00:ec2::254", "fd20:ce::254", "100.100.100.200", "192.0.0.192", "168.63.129.16"}
 )
 
@@ -37,7 +37,7 @@ def may_connect(address: str, private: bool) -> bool:
     ip = ipaddress.ip_address(address.partition("%")[0])
     mapped = getattr(ip, "ipv4_mapped", None)
     ip = mapped or ip
-    if ip.is_link_local or ip.is_multicast or ip.is_unspecified or str(ip) in _METADATA:
+    if ip.is_link_local or ip.is_multicast or ip.is_unspecified or str(ip) in _METADATA_ADDRESSES:
         return False
     return private or ip.is_global
 

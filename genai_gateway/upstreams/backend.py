@@ -51,7 +51,7 @@ from tondo.genai_gateway.usage_words import extract_usage
 
 _Parsed = TypeVar("_Parsed")
 _DRAIN_TIMEOUT_S = 1.0
-_NO_SUCH_PATH = frozenset({404, 405, 501})
+_UNSUPPORTED_PATH_STATUSES = frozenset({404, 405, 501})
 _MIN_SECRET_LENGTH = 16
 _MAX_ERROR_LENGTH = 600
 _MAX_TIMESTAMP_S = 2**53
@@ -60,7 +60,7 @@ _ENVELOPE_FIELDS = frozenset(
     {"created", "id", "model", "object", "obfuscation", "service_tier", "system_fingerprint"}
 )
 # Exceptions raised while parsing a malformed response.
-_MALFORMED = (KeyError, TypeError, ValueError, AttributeError, IndexError)
+_PARSE_ERRORS = (KeyError, TypeError, ValueError, AttributeError, IndexError)
 
 
 class Turn(Protocol):
@@ -177,13 +177,13 @@ class RemoteBackend(Backend):
             yield
         except UpstreamFailed as failure:
             message, *other_args, _ = failure.args
-            message = self._hide(message)[:_MAX_ERROR_LENGTH]
-            error = orjson.loads(self._hide(orjson.dumps(failure.details.error).decode()))
+            message = self._redact(message)[:_MAX_ERROR_LENGTH]
+            error = orjson.loads(self._redact(orjson.dumps(failure.details.error).decode()))
             details = replace(failure.details, schema=self._adapter.schema, error=error)
             args = (message, *other_args, details)
             raise type(failure)(*args) from None
 
-    def _hide(self, text: str) -> str:
+    def _redact(self, text: str) -> str:
         for secret in self._secrets:
             text = secret.hide(text)
         return self._authentication.hide(text) if self._authentication else text
@@ -192,7 +192,7 @@ class RemoteBackend(Backend):
         """Sends a call and returns the response's JSON body and headers."""
         response = await self._post(call)
         try:
-            return _object(await response.read()), response.headers
+            return _parse_json_object(await response.read()), response.headers
         except UpstreamFailed as failure:
             raise UnreadableAnswer(failure.what) from None
         finally:
@@ -205,7 +205,7 @@ class RemoteBackend(Backend):
         if content_type.startswith(self._adapter.parser.kind):
             return response
         try:
-            raise await self._not_a_stream(response, content_type)
+            raise await self._non_stream_error(response, content_type)
         finally:
             response.close()
 
@@ -224,16 +224,16 @@ class RemoteBackend(Backend):
 
     async def _failure(self, response: HttpResponse) -> UpstreamFailed:
         try:
-            body = _object(await response.read())
+            body = _parse_json_object(await response.read())
         except UpstreamFailed:
             body = {}
         now = datetime.fromtimestamp(self._clock.now() / SECOND, UTC)
         return failure_from_status(response.status, response.headers, body, now)
 
-    async def _not_a_stream(self, response: HttpResponse, content_type: str) -> UpstreamFailed:
+    async def _non_stream_error(self, response: HttpResponse, content_type: str) -> UpstreamFailed:
         body = await response.read()
         if content_type.startswith("application/json"):
-            data = _object(body)
+            data = _parse_json_object(body)
             if data.get("error"):
                 return failure_from_body(data)
         return UpstreamFailed(
@@ -281,7 +281,7 @@ class RemoteTurn(Turn):
                     events: list[Event] = []
                     try:
                         for name, data in parser.feed(chunk):
-                            parsed = _events(reader, name, data)
+                            parsed = _parse_events(reader, name, data)
                             events += parsed
                             native = reader.amended or data
                             if omit_usage and any(type(event) is UsageReported for event in parsed):
@@ -307,7 +307,10 @@ class RemoteTurn(Turn):
         try:
             return await send(self._call)
         except UpstreamFailed as failure:
-            if self._call.instead is None or failure.upstream_status not in _NO_SUCH_PATH:
+            if (
+                self._call.instead is None
+                or failure.upstream_status not in _UNSUPPORTED_PATH_STATUSES
+            ):
                 raise
         self._call = self._call.instead
         return await send(self._call)
@@ -336,7 +339,7 @@ async def _next_chunk(chunks: AsyncIterator[bytes], complete: bool) -> bytes | N
         return None
 
 
-def _object(body: bytes) -> Json:
+def _parse_json_object(body: bytes) -> Json:
     try:
         data = orjson.loads(body)
     except orjson.JSONDecodeError:
@@ -349,31 +352,31 @@ def _object(body: bytes) -> Json:
     return data
 
 
-def _events(reader: StreamReader, name: bytes, data: bytes) -> list[Event]:
+def _parse_events(reader: StreamReader, name: bytes, data: bytes) -> list[Event]:
     """Parses a server-sent event into gateway events. Raises UpstreamFailed if it is invalid."""
     try:
         events = list(reader.feed(name, data))
         for event in events:
-            _check_text(event)
-    except _MALFORMED as error:
+            _validate_event(event)
+    except _PARSE_ERRORS as error:
         raise UpstreamFailed(_schema_error_message(error)) from None
     return events
 
 
-def _check_text(event: Event) -> None:
+def _validate_event(event: Event) -> None:
     """Validates an event's field types and timestamp. Raises TypeError or ValueError."""
     if type(event) is TextDelta:
         text, choice = event.text, event.choice
     else:
         if isinstance(event, Started):
-            _check_time(event.created_s)
+            _validate_timestamp(event.created_s)
         text = event.arguments if isinstance(event, ToolDelta) else getattr(event, "text", "")
         choice = getattr(event, "choice", 0)
     if not isinstance(text, str) or not isinstance(choice, int):
         raise TypeError("response text must be a string")
 
 
-def _check_time(seconds: int) -> None:
+def _validate_timestamp(seconds: int) -> None:
     """Raises ValueError if a Unix timestamp is negative or too large for JSON clients."""
     if not 0 <= seconds <= _MAX_TIMESTAMP_S:
         raise ValueError("timestamp is out of range")
@@ -381,7 +384,7 @@ def _check_time(seconds: int) -> None:
 
 def _validate_response(answer: Answer) -> Answer:
     """Validates a complete response's timestamp and text types, and returns the response."""
-    _check_time(answer.created_s)
+    _validate_timestamp(answer.created_s)
     if not all(isinstance(text_of(part), str) for c in answer.choices for part in c.parts):
         raise TypeError("response text must be a string")
     return answer
@@ -390,7 +393,7 @@ def _validate_response(answer: Answer) -> Answer:
 def _parse(read: Callable[[], _Parsed]) -> _Parsed:
     try:
         return read()
-    except _MALFORMED as error:
+    except _PARSE_ERRORS as error:
         raise UnreadableAnswer(_schema_error_message(error)) from None
 
 

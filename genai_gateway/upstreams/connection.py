@@ -24,7 +24,7 @@ MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 # a slow one. Requests that time out are billed, but connection failures are not.
 _CONNECT_TIMEOUT_S = 5.0
 _IDLE_S = 30.0
-_HIGH_WATER = 1024 * 1024
+_HIGH_WATER_BYTES = 1024 * 1024
 
 # TCP keepalive settings: idle time (s), probe interval (s) and probe count. Some platforms do not
 # support all of these options.
@@ -56,7 +56,7 @@ class HttpUpstream:
         origin = parts.scheme, parts.hostname or "", parts.port or (443 if secure else 80)
         connection = self._take_idle(origin) or await self._connect(origin)
         try:
-            connection.send(_request(parts, headers, len(body)) + body)
+            connection.send(_encode_request_head(parts, headers, len(body)) + body)
             await connection.head
         except BaseException:
             connection.abort()
@@ -273,7 +273,7 @@ class _Connection(asyncio.Protocol):
         """Buffers a body chunk, and pauses reading if the buffer exceeds the high-water mark."""
         self._body.append(data)
         self._size += len(data)
-        if self._size > _HIGH_WATER and self._transport is not None:
+        if self._size > _HIGH_WATER_BYTES and self._transport is not None:
             self._transport.pause_reading()
         self._wake()
 
@@ -298,7 +298,7 @@ class _Connection(asyncio.Protocol):
             waiter.set_result(None)
 
 
-def _request(parts: SplitResult, headers: Mapping[str, str], length: int) -> bytes:
+def _encode_request_head(parts: SplitResult, headers: Mapping[str, str], length: int) -> bytes:
     path = parts.path or "/"
     lines = [f"POST {path}?{parts.query} HTTP/1.1" if parts.query else f"POST {path} HTTP/1.1"]
     lines.append(f"host: {parts.netloc}")

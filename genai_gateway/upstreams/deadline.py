@@ -62,7 +62,7 @@ class IdleTimeout:
         self._waiting: asyncio.Task[object] | None = None
         self._since = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._late: UpstreamTimedOut | None = None
+        self._timeout_error: UpstreamTimedOut | None = None
 
     async def next(self, stream: Stream) -> list[Event]:
         """Waits for the stream's next batch of events.
@@ -79,8 +79,8 @@ class IdleTimeout:
             return await anext(stream)
         except asyncio.CancelledError:
             # The timer cancelled the task, unless there was another request to cancel it.
-            if self._late is not None and task.uncancel() <= prior_cancellations:
-                raise self._late from None
+            if self._timeout_error is not None and task.uncancel() <= prior_cancellations:
+                raise self._timeout_error from None
             raise
         finally:
             self._waiting = None
@@ -102,5 +102,5 @@ class IdleTimeout:
             self._timer = self._loop.call_at(due, self._on_timer)
             return
         left_s = self._limit.end - self._since
-        self._late = self._limit.late(self._seconds, left_s, self._what)
+        self._timeout_error = self._limit.late(self._seconds, left_s, self._what)
         self._waiting.cancel()

@@ -34,8 +34,18 @@ from tondo.genai_gateway.money.tokens import estimated_tokens, text_of
 from tondo.genai_gateway.providers.failures import TOO_LONG
 from tondo.genai_gateway.upstreams.backend import Backend, Turn
 from tondo.genai_gateway.upstreams.deadline import Deadline, IdleTimeout
-from tondo.genai_gateway.upstreams.emptiness import EMPTY, check_answer, check_stream_start
-from tondo.genai_gateway.upstreams.routing import Health, Route, Target, eligible_targets, order
+from tondo.genai_gateway.upstreams.emptiness import (
+    EMPTY,
+    check_response_not_empty,
+    check_stream_start,
+)
+from tondo.genai_gateway.upstreams.routing import (
+    Health,
+    Route,
+    Target,
+    eligible_targets,
+    order_targets,
+)
 
 # The request itself is invalid for this upstream: a retry cannot help.
 _BAD_REQUEST_STATUSES = frozenset({400, 413, 422})
@@ -145,9 +155,9 @@ class Dispatch:
         """
         retries, failed_targets = _RetryState(self._clock, route, deadline), list[Target]()
         while ready := await retries.ready(targets):
-            target = order(ready, self._health, rng or self._rng)[0]
+            target = order_targets(ready, self._health, rng or self._rng)[0]
             try:
-                result = await attempt(target, retries.share_s(ready))
+                result = await attempt(target, retries.attempt_timeout_s(ready))
             except CannotTranslate as refusal:
                 retries.exclude(target, refusal)
             except UpstreamFailed as failure:
@@ -179,13 +189,13 @@ class Dispatch:
 
         def pick_backup(target: Target) -> Target:
             others = [other for other in targets if other != target]
-            return order(others, self._health, self._rng)[0]
+            return order_targets(others, self._health, self._rng)[0]
 
         return lambda target, timeout_s: race_with_delay(
             lambda: attempt(target, timeout_s),
             lambda: attempt(pick_backup(target), timeout_s),
             after_s,
-            _drop,
+            _discard_reply,
         )
 
     async def _attempt(
@@ -195,7 +205,7 @@ class Dispatch:
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
             answer = await deadline.within(turn.answer(), timeout_s, "for the full response")
-            check_answer(answer, exchange.request)
+            check_response_not_empty(answer, exchange.request)
             return _TargetReply(target, turn, _fill_metadata(answer, target, exchange, self._clock))
         stream = turn.events()
         first_token_timeout = IdleTimeout(timeouts.first_token_s, deadline, "for its first token")
@@ -203,7 +213,7 @@ class Dispatch:
         # When hedging, only a token shows which target is faster.
         relay_after_s = math.inf if exchange.route.hedge_after_s > 0 else RELAY_AFTER_S
         try:
-            head = await _head(stream, first_token_timeout, relay_after_s)
+            head = await _read_until_first_token(stream, first_token_timeout, relay_after_s)
             check_stream_start(head, exchange.request)
         except BaseException:
             first_token_timeout.close()
@@ -255,7 +265,7 @@ class _RetryState:
         min_calls = min(self.calls[target.name] for target in ready)
         return [target for target in ready if self.calls[target.name] == min_calls]
 
-    def share_s(self, ready: list[Target]) -> float:
+    def attempt_timeout_s(self, ready: list[Target]) -> float:
         """Returns each ready target's timeout for a non-streaming response.
 
         Such a response shows no progress, so the remaining time is split equally.
@@ -319,7 +329,9 @@ def _track_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
         raise
 
 
-async def _head(stream: Stream, timeout: IdleTimeout, after_s: float) -> list[Event]:
+async def _read_until_first_token(
+    stream: Stream, timeout: IdleTimeout, after_s: float
+) -> list[Event]:
     """Reads events up to the first token, or the first heartbeat after ``after_s`` seconds.
 
     Raises UpstreamFailed if the stream ends first.
@@ -360,10 +372,10 @@ class _RelayStream:
         self._head: list[Event] | None = head
         self._stream = stream
         self._first = first_token_timeout
-        self._later = next_token_timeout
+        self._next_token_timeout = next_token_timeout
         self._name = fill_metadata
         self._check = check
-        self._named = False
+        self._start_sent = False
         self._has_content = False
 
     def __aiter__(self) -> _RelayStream:
@@ -371,7 +383,7 @@ class _RelayStream:
 
     async def __anext__(self) -> list[Event]:
         if self._has_content:
-            return await self._later.next(self._stream)
+            return await self._next_token_timeout.next(self._stream)
         return self._handle_start(await self._next_initial_events())
 
     async def _next_initial_events(self) -> list[Event]:
@@ -389,9 +401,9 @@ class _RelayStream:
             self._check(events)
             self._has_content = True
             self._first.close()
-        if not events or self._named:
+        if not events or self._start_sent:
             return events
-        self._named = True
+        self._start_sent = True
         # Some servers begin with text, but clients need a start event.
         start, rest = Started("", "", 0), events
         if isinstance(events[0], Started):
@@ -401,7 +413,7 @@ class _RelayStream:
     async def aclose(self) -> None:
         """Closes the upstream's stream."""
         self._first.close()
-        self._later.close()
+        self._next_token_timeout.close()
         await _close(self._stream)
 
 
@@ -417,7 +429,7 @@ def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clo
     )
 
 
-async def _drop(result: _TargetReply) -> None:
+async def _discard_reply(result: _TargetReply) -> None:
     if not isinstance(result.reply, Answer):
         await _close(result.reply)
 
@@ -444,15 +456,15 @@ async def race_with_delay(
         done, _ = await asyncio.wait(tasks, timeout=after_s)
         if not done:
             tasks.append(asyncio.ensure_future(second()))
-        winner = await _winner(tasks)
+        winner = await _wait_for_first_success(tasks)
     except BaseException:
-        await _abandon(tasks, drop)
+        await _cancel_tasks(tasks, drop)
         raise
-    await _abandon([task for task in tasks if task is not winner], drop)
+    await _cancel_tasks([task for task in tasks if task is not winner], drop)
     return winner.result()
 
 
-async def _winner(tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
+async def _wait_for_first_success(tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
     """Returns the first task to succeed, or ``tasks[0]`` if they all fail."""
     pending: set[asyncio.Future[_T]] = set(tasks)
     while pending:
@@ -463,7 +475,9 @@ async def _winner(tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
     return tasks[0]
 
 
-async def _abandon(tasks: list[asyncio.Future[_T]], drop: Callable[[_T], Awaitable[None]]) -> None:
+async def _cancel_tasks(
+    tasks: list[asyncio.Future[_T]], drop: Callable[[_T], Awaitable[None]]
+) -> None:
     for task in tasks:
         task.cancel()
     for result in await asyncio.gather(*tasks, return_exceptions=True):

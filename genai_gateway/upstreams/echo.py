@@ -59,7 +59,7 @@ class EchoTurn(Turn):
 
     async def answer(self) -> Answer:
         request = self._request
-        part, is_tool_call = _part(request)
+        part, is_tool_call = _build_response_part(request)
         words = part.text.split(" ") if isinstance(part, Text) else [""]
         limit = len(words) if request.max_tokens is None else request.max_tokens
         if limit < len(words):
@@ -75,13 +75,13 @@ class EchoTurn(Turn):
 
     async def events(self) -> Stream:
         for event in unfold(await self.answer()):
-            for piece in _pieces(event):
+            for piece in _split_event(event):
                 if self._delay_s:
                     await self._clock.wait(self._delay_s)
                 yield [piece]
 
 
-def _part(request: ChatRequest) -> tuple[Part, bool]:
+def _build_response_part(request: ChatRequest) -> tuple[Part, bool]:
     """Returns the response part and whether it is a tool call."""
     tool = _forced_tool(request)
     text = _last_text(request)
@@ -108,7 +108,7 @@ def _last_text(request: ChatRequest) -> str:
     return " ".join(text_of(part) for part in inner if text_of(part))
 
 
-def _pieces(event: Event) -> list[Event]:
+def _split_event(event: Event) -> list[Event]:
     if isinstance(event, TextDelta):
         words = event.text.split(" ")
         chunks = [words[0], *(f" {word}" for word in words[1:])]

@@ -17,14 +17,14 @@ from tondo.genai_gateway.events import CONTENT, Event, Finished
 
 EMPTY = "the upstream's response is empty"
 # Stop reasons chosen by the model. A limit or a filter can legitimately leave a response empty.
-_DONE: frozenset[StopReason] = frozenset({"stop", "tools", "other"})
+_NATURAL_STOP_REASONS: frozenset[StopReason] = frozenset({"stop", "tools", "other"})
 
 
-def check_answer(answer: Answer, request: ChatRequest) -> None:
+def check_response_not_empty(answer: Answer, request: ChatRequest) -> None:
     """Raises UnreadableAnswer if a complete response is unexpectedly empty."""
     for choice in answer.choices:
         has_content = any(not isinstance(part, Text) or part.text for part in choice.parts)
-        if has_content or choice.stop not in _DONE:
+        if has_content or choice.stop not in _NATURAL_STOP_REASONS:
             return
     # Chat completions have fields that the gateway does not read, such as audio.
     for choice in answer.document.get("choices") or ():
@@ -42,7 +42,7 @@ def check_stream_start(events: Iterable[Event], request: ChatRequest) -> None:
     for event in events:
         if isinstance(event, CONTENT):
             return
-        ended = ended or (isinstance(event, Finished) and event.stop in _DONE)
+        ended = ended or (isinstance(event, Finished) and event.stop in _NATURAL_STOP_REASONS)
     if ended and _requires_content(request):
         raise UnreadableAnswer(EMPTY, retryable=True)
 

@@ -129,7 +129,7 @@ class Health:
         return state.until if state and state.until > self.clock.now() else 0
 
 
-def order(targets: Sequence[Target], health: Health, rng: random.Random) -> list[Target]:
+def order_targets(targets: Sequence[Target], health: Health, rng: random.Random) -> list[Target]:
     """Returns the targets in the order in which to try them.
 
     Targets are sorted by priority, with ties broken by a weighted shuffle. Targets in cooldown come
@@ -158,7 +158,9 @@ def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
         required_capabilities(request),
         {name: estimate_text_tokens(request, name) for name in tokenizers},
     )
-    eligible = tuple(t for t in route.targets if not (t.lacks & capabilities) and _fits(t, tokens))
+    eligible = tuple(
+        t for t in route.targets if not (t.lacks & capabilities) and _fits_context_window(t, tokens)
+    )
     if eligible:
         return eligible
     unsupported = frozenset.union(*(target.lacks for target in route.targets)) & capabilities
@@ -187,5 +189,5 @@ def required_capabilities(request: ChatRequest) -> frozenset[str]:
     return frozenset(capabilities)
 
 
-def _fits(target: Target, tokens: Mapping[str, int]) -> bool:
+def _fits_context_window(target: Target, tokens: Mapping[str, int]) -> bool:
     return not target.context_tokens or tokens[target.tokenizer] <= target.context_tokens

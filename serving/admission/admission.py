@@ -177,7 +177,7 @@ class Admission:
         self._paths: dict[str, Lane] = {}
         self._outcomes: dict[str, Outcomes] = {}
         self._active: set[str] = set()
-        self._lag = LoopLag(self._note_lag)
+        self._lag = LoopLag(self._record_lag)
         self._has_untimed = False
         self.shedding, self.shedding_beside = Shedding(), Shedding()
         self.replica = token_hex(8)
@@ -323,7 +323,7 @@ class Admission:
             self._active.clear()
         return rank
 
-    def _note_lag(self, wait: int) -> bool:
+    def _record_lag(self, wait: int) -> bool:
         """Records the event loop lag, capped at the longest time that a request waited.
 
         Lag indicates overload only if requests were waiting. Only HTTP requests have an arrival

@@ -100,7 +100,7 @@ class Trial:
             except NotLoaded as not_loaded:
                 self._load(not_loaded.desired)
             except DeadlinePassed as error:
-                self._missed_deadline(arm, error, started)
+                self._record_timeout(arm, error, started)
             except Exception as error:
                 failure = error
         baseline: Sequence[Any] = ()
@@ -129,7 +129,7 @@ class Trial:
             arm, partial(predict, serving_name(self.split.model, arm), max_rows)
         )
 
-    def _missed_deadline(self, arm: str, error: DeadlinePassed, started: int) -> None:
+    def _record_timeout(self, arm: str, error: DeadlinePassed, started: int) -> None:
         """Counts a failure, unless the client allowed less time than the SLO does."""
         if perf_counter_ns() - started >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)

@@ -53,7 +53,7 @@ class BusyLoop:
         """
         if now - self._busy_until > _RECENT_NS:
             return now
-        wait_ns = _waited_ms(connection) * 1_000_000
+        wait_ns = _socket_wait_ms(connection) * 1_000_000
         self._longest = max(self._longest, wait_ns)
         return now - wait_ns
 
@@ -70,7 +70,7 @@ BUSY = BusyLoop()
 """The event loop of this process."""
 
 
-def _waited_ms(connection: Any) -> int:
+def _socket_wait_ms(connection: Any) -> int:
     """The approximate time since the last bytes arrived; 0 if it is not known."""
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)
@@ -101,7 +101,7 @@ def times() -> Times:
     return perf_counter_ns(), process_time_ns(), BUSY.answering, BUSY.refused
 
 
-class BusyShare:
+class UtilizationMeter:
     """Returns the load of the process since the last call. Each caller needs its own instance."""
 
     def __init__(self, now: Callable[[], Times] = times) -> None:

@@ -47,7 +47,7 @@ def unpin_thread() -> None:
         os.sched_setaffinity(0, _everywhere)
 
 
-def waited_ns() -> int:
+def run_queue_wait_ns() -> int:
     """Returns the calling thread's total run queue wait (ns), or 0 if unavailable."""
     try:
         return int(_TIMES.read_text().split()[1])
@@ -66,7 +66,7 @@ class Seat:
     def __init__(
         self,
         cores: Iterable[int],
-        waited: Callable[[], int] = waited_ns,
+        waited: Callable[[], int] = run_queue_wait_ns,
         name: str = "tondo-core",
         chance: Callable[[], float] = random.random,
     ) -> None:

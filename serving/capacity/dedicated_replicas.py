@@ -12,16 +12,16 @@ from dataclasses import dataclass
 from tondo.serving.arms.split import model_of
 
 SHARED = 0
-Whose = int | str
+ReplicaGroup = int | str
 """Identifies a replica group: a tier number, a model name or ``SHARED``."""
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ReplicaPlacement:
     """The tiers with dedicated replicas (``apart``) and this replica's group (``mine``)."""
 
     apart: frozenset[int] = frozenset()
-    mine: Whose = SHARED
+    mine: ReplicaGroup = SHARED
 
     def has(self, model: str, tier: int) -> bool:
         """Whether this replica serves a model of that tier, or an arm of the model."""
@@ -32,11 +32,11 @@ class Place:
         return tier if tier in self.apart else SHARED
 
 
-EVERYWHERE = Place()
+EVERYWHERE = ReplicaPlacement()
 """All replicas serve all tiers."""
 
 
-def path_of(group: Whose) -> str:
+def path_of(group: ReplicaGroup) -> str:
     """Returns a tier's path prefix, or an empty string for any other replica group."""
     return f"/t{group}" if group and isinstance(group, int) else ""
 
@@ -50,7 +50,7 @@ _SAFE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
+class ReplicaResources:
     """The resources of each dedicated replica: GPUs (may be fractional) and memory (GB).
 
     ``gpu_type`` is Ray's accelerator type, such as ``A10G``.
@@ -61,11 +61,11 @@ class Needs:
     memory_gb: float = 0
 
 
-NO_RESOURCES = Needs()
+NO_RESOURCES = ReplicaResources()
 
 
 @dataclass(frozen=True, slots=True)
-class Own:
+class DedicatedAppStatus:
     """The state of a model's dedicated Serve application, and its running replica count.
 
     ``is_asked`` says whether HAProxy sends the model's requests to them or to the shared ones, and
@@ -75,7 +75,7 @@ class Own:
     state: str
     running: int = 0
     is_asked: bool = False
-    needs: Needs = NO_RESOURCES
+    needs: ReplicaResources = NO_RESOURCES
 
     @property
     def is_ready(self) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from tondo.features.durations import SECOND
 from tondo.serving.front_door.report import Report
 
-_RUNNING = 10 * SECOND
+_MAX_REPORT_LAG = 10 * SECOND
 """A proxy is considered alive if its report lags the newest report by at most this much."""
 _POLL_S = 0.05
 
@@ -22,7 +22,7 @@ def await_new_reports(read: Callable[[], Sequence[Report]], timeout_s: float) ->
     deadline = time.monotonic() + timeout_s
     reports = read()
     newest = max((report.at for report in reports), default=0)
-    seen = {report.id: {report.at} for report in reports if report.at >= newest - _RUNNING}
+    seen = {report.id: {report.at} for report in reports if report.at >= newest - _MAX_REPORT_LAG}
     while any(len(times) < 3 for times in seen.values()):
         if time.monotonic() >= deadline:
             return False

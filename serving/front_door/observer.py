@@ -52,7 +52,7 @@ class Observer:
         self._closed = threading.Event()
         self._threads = [
             threading.Thread(target=work, name="tondo:front-door", daemon=True)
-            for work in (self._keep_reading, self._keep_probing)
+            for work in (self._read_loop, self._probe_loop)
         ]
         for thread in self._threads:
             thread.start()
@@ -78,7 +78,7 @@ class Observer:
         os.close(self.log_fd)
         return report
 
-    def _keep_reading(self) -> None:
+    def _read_loop(self) -> None:
         while not self._closed.wait(_READ_S):
             with self._lock:
                 self._read()
@@ -94,7 +94,7 @@ class Observer:
             _log.warning("HAProxy may have dropped log lines; that time counts as downtime")
             self._is_up = False
 
-    def _keep_probing(self) -> None:
+    def _probe_loop(self) -> None:
         with closing(self._connection) as connection:
             while not self._closed.is_set():
                 self._record_probe(self._probe())

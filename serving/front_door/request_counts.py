@@ -24,8 +24,8 @@ _PREDICTION = re.compile(
 )
 _FAILURES = frozenset({429, 500, 502, 503, 504})
 # HAProxy's termination states: who ended the request, and in which phase.
-_CLIENT_GAVE_UP = frozenset({b"CQ", b"CC", b"CH"})
-_RESPONSE_BROKE_OFF = frozenset({b"SD", b"sD", b"PD", b"DD", b"KD", b"ID", b"RD"})
+_CLIENT_ABORTED = frozenset({b"CQ", b"CC", b"CH"})
+_RESPONSE_TRUNCATED = frozenset({b"SD", b"sD", b"PD", b"DD", b"KD", b"ID", b"RD"})
 _EXCLUDED, _UPLOADING = b"excluded", b"uploading"
 
 
@@ -72,9 +72,9 @@ class RequestCounts:
         model, has_version = _parse_route(path)
         if not model:
             return
-        if state in _CLIENT_GAVE_UP:
+        if state in _CLIENT_ABORTED:
             has_failed = note != _UPLOADING and wait_us >= self._deployed.get(model, 0)
-        elif state in _RESPONSE_BROKE_OFF:
+        elif state in _RESPONSE_TRUNCATED:
             has_failed = status == 200 or status in _FAILURES
         elif note == _EXCLUDED:
             return

@@ -39,7 +39,12 @@ def to_model_layout(
     for name, model_codes in codes.items():
         column = numbers[:, columns.index(name)]
         if isinstance(categories, dict):
-            _recode(name, column, _names(categories[name], f"categories.{name}"), model_codes)
+            _recode(
+                name,
+                column,
+                _require_string_list(categories[name], f"categories.{name}"),
+                model_codes,
+            )
         else:
             _check_codes(name, column, len(model_codes))
     return numbers
@@ -49,7 +54,7 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
     """Returns each model column's index in the tensor. Raises BadInput if the columns differ."""
     if "columns" not in parameters:
         return list(range(len(columns)))
-    client_columns = _names(parameters["columns"], "columns")
+    client_columns = _require_string_list(parameters["columns"], "columns")
     if sorted(client_columns) != sorted(columns):
         what = f"the input has the columns {', '.join(client_columns)}"
         raise BadInput(f"{what}, but the model reads {', '.join(columns)}", _HINT)
@@ -57,7 +62,7 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
     return [indexes[name] for name in columns]
 
 
-def _names(value: object, parameter: str) -> list[str]:
+def _require_string_list(value: object, parameter: str) -> list[str]:
     if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
         raise BadInput(f"the parameter {parameter} must be a list of strings", _HINT)
     return value

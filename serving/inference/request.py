@@ -79,8 +79,8 @@ def parse_infer_request(body: object, raw: RawBytes) -> InferRequest:
     by_name = {tensor.name: tensor for tensor in tensors}
     if len(by_name) < len(tensors):
         raise BadInput("input names must be unique")
-    binary = bool(_parameters(body).get("binary_data_output", False))
-    return InferRequest(_id(body), by_name, binary, _outputs(body, binary))
+    binary = bool(_parse_parameters(body).get("binary_data_output", False))
+    return InferRequest(_parse_id(body), by_name, binary, _parse_outputs(body, binary))
 
 
 def _json_size(header: bytes, body_size: int) -> int:
@@ -95,14 +95,14 @@ def _json_size(header: bytes, body_size: int) -> int:
     return size
 
 
-def _id(body: Mapping[str, object]) -> str:
+def _parse_id(body: Mapping[str, object]) -> str:
     request_id = body.get("id", "")
     if not isinstance(request_id, str):
         raise BadInput("id must be a string")
     return request_id
 
 
-def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
+def _parse_outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
     """Maps each requested output to its binary flag. Raises BadInput for unknown outputs."""
     outputs = body.get("outputs") or []
     if not isinstance(outputs, list):
@@ -112,7 +112,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
         name = output.get("name") if isinstance(output, dict) else output
         if name not in OUTPUTS:
             raise BadInput(f"unknown output {name!r}", suggest_names(str(name), [*OUTPUTS]))
-        parameters = _parameters(output)
+        parameters = _parse_parameters(output)
         if parameters.get("classification"):
             raise BadInput(
                 "classification is not supported",
@@ -122,7 +122,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
     return is_binary
 
 
-def _parameters(item: Mapping[str, object]) -> Mapping[str, object]:
+def _parse_parameters(item: Mapping[str, object]) -> Mapping[str, object]:
     parameters = item.get("parameters") or {}
     if not isinstance(parameters, dict):
         raise BadInput("parameters must be an object")

@@ -124,7 +124,7 @@ def _stack_columns(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
     matrix = np.empty((rows, len(tensors)), np.float64)
     for i, tensor in enumerate(tensors):
         _check_shape(tensor, rows)
-        matrix[:, i] = _numbers(tensor, codes.get(tensor.name)).reshape(rows)
+        matrix[:, i] = _encode_column(tensor, codes.get(tensor.name)).reshape(rows)
     return narrowed(matrix)
 
 
@@ -137,7 +137,7 @@ def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
     return tensor.values
 
 
-def _numbers(tensor: Tensor, codes: Mapping[str, int] | None) -> NDArray[Any]:
+def _encode_column(tensor: Tensor, codes: Mapping[str, int] | None) -> NDArray[Any]:
     values = _typed_values(tensor, codes is not None)
     if codes is None:
         return values

@@ -59,26 +59,26 @@ def request_of(shape: RequestShape, table: pa.Table) -> Request:
     unknown = [name for name in table.column_names if name not in names]
     if unknown:
         raise BadInput(f"unknown column {unknown[0]!r}", suggest_names(unknown[0], names))
-    _refuse_duplicates(table)
-    entities, request = _records(shape.keys, table), _records(shape.fields, table)
-    return Request(tuple(map(Row, entities, request)), _time(table))
+    _check_unique_columns(table)
+    entities, request = _to_records(shape.keys, table), _to_records(shape.fields, table)
+    return Request(tuple(map(Row, entities, request)), _parse_request_time(table))
 
 
 def untyped_request(table: pa.Table) -> Request:
     """Builds a request without schema validation, for an unavailable model's fallback."""
     types = zip(table.column_names, table.columns, strict=True)
-    records = _records([field(name, from_arrow(column.type)) for name, column in types], table)
-    return Request(tuple(map(Row, records, records)), _time(table))
+    records = _to_records([field(name, from_arrow(column.type)) for name, column in types], table)
+    return Request(tuple(map(Row, records, records)), _parse_request_time(table))
 
 
 def tensors_of(table: pa.Table) -> dict[str, Tensor]:
     """Converts each column to a string or numeric tensor. Numeric nulls become NaN."""
-    _refuse_duplicates(table)
+    _check_unique_columns(table)
     tensors = {}
     for name, column in zip(table.column_names, table.columns, strict=True):
         dtype = from_arrow(column.type)
         if dtype == "str":
-            tensors[name] = Tensor(name, TEXT, text_array(_texts(name, column)))
+            tensors[name] = Tensor(name, TEXT, text_array(_read_strings(name, column)))
             continue
         if dtype not in ("bool", "int", "float"):
             raise BadInput(f"column {name!r} is of type {column.type}", "Send numbers or strings.")
@@ -101,24 +101,27 @@ def write_arrow_stream(
     return content
 
 
-def _refuse_duplicates(table: pa.Table) -> None:
+def _check_unique_columns(table: pa.Table) -> None:
     if len(set(table.column_names)) < len(table.column_names):
         raise BadInput("column names must be unique")
 
 
-def _time(table: pa.Table) -> int | None:
+def _parse_request_time(table: pa.Table) -> int | None:
     raw_time = (table.schema.metadata or {}).get(b"at")
     return None if raw_time is None else parse_time(raw_time.decode("latin-1"), '"at"')
 
 
-def _records(fields: Sequence[Field], table: pa.Table) -> list[dict[str, object]]:
+def _to_records(fields: Sequence[Field], table: pa.Table) -> list[dict[str, object]]:
     if not fields:
         return [{} for _ in range(table.num_rows)]
-    names, columns = [field.name for field in fields], [_values(field, table) for field in fields]
+    names, columns = (
+        [field.name for field in fields],
+        [_read_column(field, table) for field in fields],
+    )
     return list(map(dict, map(zip, repeat(names), zip(*columns, strict=True))))
 
 
-def _values(field: Field, table: pa.Table) -> list[object]:
+def _read_column(field: Field, table: pa.Table) -> list[object]:
     try:
         column = table[field.name]
     except KeyError:
@@ -147,7 +150,7 @@ def _shares_buffers(arrow: pa.DataType) -> bool:
     return bool(pa.types.is_dictionary(arrow) or pa.types.is_string_view(arrow))
 
 
-def _texts(name: str, column: pa.ChunkedArray) -> list[str | None]:
+def _read_strings(name: str, column: pa.ChunkedArray) -> list[str | None]:
     if _shares_buffers(column.type):
         _check_string_size(name, column)
     texts: list[str | None] = column.to_pylist()
@@ -156,13 +159,16 @@ def _texts(name: str, column: pa.ChunkedArray) -> list[str | None]:
 
 def _check_string_size(name: str, column: pa.ChunkedArray) -> None:
     """Limits a column's total string size, since many rows can refer to one long string."""
-    sizes = map(_size_of_views if pa.types.is_string_view(column.type) else _size, column.chunks)
+    sizes = map(
+        _size_of_views if pa.types.is_string_view(column.type) else _decoded_dictionary_size,
+        column.chunks,
+    )
     size = sum(sizes)
     if size > MAX_BODY:
         raise TooLarge(f"the strings in column {name!r} take {size:,} bytes", "Send fewer rows.")
 
 
-def _size(chunk: pa.DictionaryArray) -> int:
+def _decoded_dictionary_size(chunk: pa.DictionaryArray) -> int:
     lengths = pc.binary_length(chunk.dictionary).cast(pa.int64())
     return pc.sum(lengths.take(chunk.indices)).as_py() or 0
 
@@ -194,20 +200,20 @@ def refuse_compressed(body: bytes) -> None:
 
 def _is_compressed(header: bytes) -> bool:
     """Reads the compression from a flatbuffer of Arrow's ``Message.fbs``, which Arrow verified."""
-    message = _Table(header, 0)
+    message = _FlatbufferTable(header, 0)
     kind = header[message.member(_HEADER_TYPE)]
     if kind not in (_DICTIONARY, _BATCH):
         return False
     version = message.member(_VERSION)
     if message.member(_CUSTOM) and not (version and header[version] >= _V5):
         return True  # before version 5, custom metadata had the compression
-    batch = _Table(header, message.member(_HEADER))
+    batch = _FlatbufferTable(header, message.member(_HEADER))
     if kind == _DICTIONARY:
-        batch = _Table(header, batch.member(_BATCH_OF_DICTIONARY))
+        batch = _FlatbufferTable(header, batch.member(_BATCH_OF_DICTIONARY))
     return batch.member(_COMPRESSION) != 0
 
 
-class _Table:
+class _FlatbufferTable:
     """A table in a flatbuffer, to which the 32-bit offset at ``reference`` points."""
 
     def __init__(self, data: bytes, reference: int) -> None:

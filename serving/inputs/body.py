@@ -15,7 +15,7 @@ from tondo.serving.inputs.fields import parse_time, suggest_names
 MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
 _TOP_LEVEL_KEYS = ("entities", "request", "rows", "at")
-_ROW = ("entities", "request")
+_ROW_KEYS = ("entities", "request")
 _EMPTY: Mapping[str, object] = {}
 _FORMAT_HINT = (
     'Send {"entities": {…}, "request": {…}} or {"rows": [{"entities": {…}, "request": {…}}, …]}.'
@@ -63,19 +63,19 @@ def read_request(body: object) -> Request:
         raise BadInput("the body must be a JSON object", _FORMAT_HINT)
     at = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
-        _refuse_unknown(body, ("rows", "at"))
-        return Request(_rows(body["rows"]), at)
-    _refuse_unknown(body, _TOP_LEVEL_KEYS)
-    return Request((_row(body),), at)
+        _reject_unknown_fields(body, ("rows", "at"))
+        return Request(_parse_rows(body["rows"]), at)
+    _reject_unknown_fields(body, _TOP_LEVEL_KEYS)
+    return Request((_parse_row(body),), at)
 
 
-def _rows(rows: object) -> tuple[Row, ...]:
+def _parse_rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
         raise BadInput('"rows" must be a non-empty list', _FORMAT_HINT)
     if len(rows) > MAX_ROWS:
         raise TooLarge(f"the request has {len(rows)} rows", f"Send at most {MAX_ROWS} at a time.")
-    if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW}:
-        entities, request = zip(*map(itemgetter(*_ROW), rows), strict=True)
+    if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW_KEYS}:
+        entities, request = zip(*map(itemgetter(*_ROW_KEYS), rows), strict=True)
         if {*map(type, entities), *map(type, request)} == {dict}:
             return tuple(map(Row, entities, request))
     return tuple(_parse_list_row(row) for row in rows)
@@ -84,22 +84,22 @@ def _rows(rows: object) -> tuple[Row, ...]:
 def _parse_list_row(row: object) -> Row:
     if type(row) is not dict:
         raise BadInput("a row must be a JSON object", _FORMAT_HINT)
-    _refuse_unknown(row, _ROW)
-    return _row(row)
+    _reject_unknown_fields(row, _ROW_KEYS)
+    return _parse_row(row)
 
 
-def _row(row: dict[str, object]) -> Row:
-    return Row(_part(row, "entities"), _part(row, "request"))
+def _parse_row(row: dict[str, object]) -> Row:
+    return Row(_read_object(row, "entities"), _read_object(row, "request"))
 
 
-def _part(row: dict[str, object], name: str) -> Mapping[str, object]:
+def _read_object(row: dict[str, object], name: str) -> Mapping[str, object]:
     part = row.get(name, _EMPTY)
     if not isinstance(part, dict):
         raise BadInput(f'"{name}" must be a JSON object', _FORMAT_HINT)
     return part
 
 
-def _refuse_unknown(fields: dict[str, object], allowed: tuple[str, ...]) -> None:
+def _reject_unknown_fields(fields: dict[str, object], allowed: tuple[str, ...]) -> None:
     for name in fields:
         if name not in allowed:
             raise BadInput(f"unknown field {name!r}", suggest_names(name, allowed))

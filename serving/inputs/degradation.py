@@ -54,12 +54,14 @@ def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradat
         return NONE
     features: dict[str, str] = {}
     for row in degraded:
-        _collect(outputs, row, features)
+        _collect_problems(outputs, row, features)
     level = max(_LEVEL[problem] for problem in features.values())
-    return Degradation(level, features, snapshot=_oldest(degraded) if level == 3 else 0)
+    return Degradation(
+        level, features, snapshot=_oldest_snapshot_time(degraded) if level == 3 else 0
+    )
 
 
-def _oldest(served: Sequence[Served]) -> int:
+def _oldest_snapshot_time(served: Sequence[Served]) -> int:
     timestamps = [
         row.at - age for row in served for tier, age in row.tiers.values() if tier == "snapshot"
     ]
@@ -68,10 +70,10 @@ def _oldest(served: Sequence[Served]) -> int:
 
 def has_no_features(served: Sequence[Served]) -> bool:
     """Whether every row's store reads failed, leaving features that have no default."""
-    return all(not row.positions and _lacks_a_value(row) for row in served)
+    return all(not row.positions and _has_unfilled_error(row) for row in served)
 
 
-def _lacks_a_value(row: Served) -> bool:
+def _has_unfilled_error(row: Served) -> bool:
     return ("error", "none") in zip(row.states, row.substitutes, strict=True)
 
 
@@ -79,7 +81,7 @@ def _is_degraded(row: Served) -> bool:
     return "error" in row.states or row.substitutes.count("none") != len(row.substitutes)
 
 
-def _collect(outputs: Sequence[str], row: Served, features: dict[str, str]) -> None:
+def _collect_problems(outputs: Sequence[str], row: Served, features: dict[str, str]) -> None:
     for name, state, substitute in zip(outputs, row.states, row.substitutes, strict=True):
         problem = substitute if substitute != "none" else "missing" if state == "error" else ""
         if problem and _LEVEL[problem] >= _LEVEL.get(features.get(name, ""), 0):

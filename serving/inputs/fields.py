@@ -49,7 +49,7 @@ class Field:
 
 def field(name: str, dtype: str) -> Field:
     """Builds the validator for a field. ``null`` is valid for every type."""
-    kinds, convert = _rule(dtype)
+    kinds, convert = _type_rule(dtype)
     return Field(name, dtype, frozenset({*kinds, type(None)}), convert)
 
 
@@ -66,7 +66,7 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
             raise _missing_field_error(expected, row, what) from None
         if type(value) not in expected.kinds:
             if value == value:
-                raise _wrong_type(expected, value, what)
+                raise _wrong_type_error(expected, value, what)
             value = None  # pandas uses NaN for missing values of any type
         if expected.convert is not None and value is not None:
             value = _convert(expected, value, what)
@@ -137,31 +137,31 @@ def _parse_datetime(text: object, what: str) -> datetime:
         raise BadInput(f"{what} {text!r} is not a time", f"Send {_EXAMPLES['time']}.") from None
 
 
-def _rule(dtype: str) -> tuple[tuple[type, ...], Convert | None]:
+def _type_rule(dtype: str) -> tuple[tuple[type, ...], Convert | None]:
     if dtype.startswith("list<"):
-        return (list,), _list_of(dtype[5:-1])
+        return (list,), _list_converter(dtype[5:-1])
     if dtype.startswith("map<"):
-        return (dict,), _map_of(dtype[4:-1].split(",", 1)[1].strip())
+        return (dict,), _map_converter(dtype[4:-1].split(",", 1)[1].strip())
     return _SCALARS[dtype]
 
 
-def _list_of(item: str) -> Convert:
+def _list_converter(item: str) -> Convert:
     check = field("item", item)
-    return lambda values: [_item(check, value) for value in values]  # type: ignore[attr-defined]
+    return lambda values: [_convert_item(check, value) for value in values]  # type: ignore[attr-defined]
 
 
-def _map_of(item: str) -> Convert:
+def _map_converter(item: str) -> Convert:
     check = field("entry", item)
-    return lambda values: {k: _item(check, v) for k, v in values.items()}  # type: ignore[attr-defined]
+    return lambda values: {k: _convert_item(check, v) for k, v in values.items()}  # type: ignore[attr-defined]
 
 
-def _item(check: Field, value: object) -> object:
+def _convert_item(check: Field, value: object) -> object:
     if type(value) not in check.kinds:
         raise BadInput(f"one {check.name} is {_json_name(value)}")
     return check.convert(value) if check.convert is not None and value is not None else value
 
 
-def _int64(value: object) -> object:
+def _check_int64(value: object) -> object:
     if not -INT64 <= value < INT64:  # type: ignore[operator]
         raise BadInput("the integer exceeds 64 bits")
     return value
@@ -174,7 +174,7 @@ def _float64(value: object) -> object:
 _SCALARS: dict[str, tuple[tuple[type, ...], Convert | None]] = {
     "str": ((str,), None),
     "bool": ((bool,), None),
-    "int": ((int,), _int64),
+    "int": ((int,), _check_int64),
     "float": ((float, int), _float64),
     "time": ((str,), parse_time),
 }
@@ -203,7 +203,7 @@ def _json_name(value: object) -> str:
     return _JSON_NAMES.get(type(value), type(value).__name__)
 
 
-def _wrong_type(expected: Field, value: object, what: str) -> BadInput:
+def _wrong_type_error(expected: Field, value: object, what: str) -> BadInput:
     if expected.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
         # The JSON parser turns such integers into floats.
         return BadInput(f"{what} {expected.name!r} exceeds 64 bits", _type_hint(expected))

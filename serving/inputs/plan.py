@@ -42,7 +42,7 @@ class RequestShape:
             entities, fields = zip(*request.rows, strict=True)
             if are_plain(self.keys, entities) and are_plain(self.fields, fields):
                 return [*map(or_, entities, fields)]
-        return [self._row(row) for row in request.rows]
+        return [self._validate_row(row) for row in request.rows]
 
     def time(self, request: Request, now: int) -> int:
         """Returns the as-of timestamp. Only replay services allow a request to set it."""
@@ -62,7 +62,7 @@ class RequestShape:
             for i, (name, value) in enumerate(zip(self.outputs, values, strict=True))
         }
 
-    def _row(self, row: Row) -> dict[str, object]:
+    def _validate_row(self, row: Row) -> dict[str, object]:
         merged = read_fields(self.keys, row.entities, "entity key")
         request = self._without_shared(row.request, merged) if self.shared else row.request
         merged.update(read_fields(self.fields, request, "request field"))

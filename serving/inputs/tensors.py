@@ -83,7 +83,7 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
             f"input {name!r} has the unknown datatype {datatype!r}",
             suggest_names(str(datatype), [*DATATYPES, TEXT]),
         )
-    shape = _shape(name, tensor.get("shape"))
+    shape = _parse_shape(name, tensor.get("shape"))
     parameters = tensor["parameters"] if isinstance(tensor.get("parameters"), dict) else {}
     size = parameters.get("binary_data_size")
     if datatype == TEXT:
@@ -152,7 +152,7 @@ def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np
     return text_array(texts).reshape(shape)
 
 
-def _shape(name: str, shape: Any) -> tuple[int, ...]:
+def _parse_shape(name: str, shape: Any) -> tuple[int, ...]:
     is_shape = isinstance(shape, list) and 0 < len(shape) <= _MAX_RANK
     if not is_shape or not all(type(size) is int and size > 0 for size in shape):
         raise BadInput(
@@ -191,7 +191,7 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
         ) from None
     if values.dtype.kind == "f" and DATATYPES[datatype].kind in "iu":
         # NumPy converts integers to floats if some are below 2**63 and others are not.
-        values = _integers(data, values)
+        values = _restore_exact_integers(data, values)
     if values.ndim > 1 and values.shape != shape:
         raise BadInput(f"input {name!r} has data of shape {[*values.shape]}, not {[*shape]}")
     if values.size != math.prod(shape):
@@ -210,20 +210,20 @@ def _refuse_strings(name: str, data: list[Any]) -> None:
         for row in data if data and type(data[0]) is list else (data,):
             sum(row)
     except (TypeError, OverflowError):
-        if not _kinds(data, _MAX_RANK) <= _NUMBERS:
+        if not _collect_types(data, _MAX_RANK) <= _NUMBERS:
             raise BadInput(f"input {name!r}: data has values that are not numbers") from None
 
 
-def _kinds(data: list[Any], depth: int) -> set[type]:
+def _collect_types(data: list[Any], depth: int) -> set[type]:
     """The types of all values, also in nested lists up to ``depth``."""
     kinds = set(map(type, data))
     if depth > 1 and list in kinds:
-        inner = (_kinds(part, depth - 1) for part in data if type(part) is list)
+        inner = (_collect_types(part, depth - 1) for part in data if type(part) is list)
         kinds = (kinds - {list}).union(*inner)
     return kinds
 
 
-def _integers(data: list[object], values: NDArray[Any]) -> NDArray[Any]:
+def _restore_exact_integers(data: list[object], values: NDArray[Any]) -> NDArray[Any]:
     exact = np.array(data, object)
     return exact if all(type(value) is int for value in exact.flat) else values
 

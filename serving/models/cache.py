@@ -32,7 +32,7 @@ _MIN_BACKOFF, _MAX_BACKOFF = SECOND, 64 * SECOND
 _MAX_USES = 10_000
 """Caps the use count, so that a formerly busy model can be evicted reasonably soon."""
 
-_RELEASES = 20
+_RELEASES_PER_TURNOVER = 20
 """The number of times that memory is returned to the OS per full cache turnover.
 
 Each time takes milliseconds, but without it the process would use twice the memory.
@@ -195,7 +195,7 @@ class ModelCache:
     def _loaded(self, desired: DesiredModel) -> LoadedModel:
         try:
             self._reserve(desired.bytes)
-            if self._dropped_bytes * _RELEASES >= self._budget:
+            if self._dropped_bytes * _RELEASES_PER_TURNOVER >= self._budget:
                 self._dropped_bytes = 0
                 self._released()
             try:

@@ -100,7 +100,7 @@ class ChainRun:
 
     def __post_init__(self) -> None:
         self.answers = [{} for _ in self.request.rows]
-        self._refuse_unknown()
+        self._reject_unknown_fields()
 
     def rows_for(self, part: Part) -> tuple[list[int], Request]:
         """Returns the indexes of the rows that a part applies to, and its request."""
@@ -125,7 +125,7 @@ class ChainRun:
 
     def predictions(self) -> list[Any]:
         """Returns the chain's prediction for each row."""
-        return [self._answer(answers) for answers in self.answers]
+        return [self._combine_outputs(answers) for answers in self.answers]
 
     def degradation(self) -> Degradation:
         """Returns the worst degradation of any part, naming features ``part.feature``."""
@@ -155,9 +155,9 @@ class ChainRun:
 
     def served(self, q: int) -> list[Served]:
         """Returns each part's output and version as feature values for the log."""
-        return [self._served(answers, q) for answers in self.answers]
+        return [self._to_feature_row(answers, q) for answers in self.answers]
 
-    def _served(self, answers: Mapping[str, Any], q: int) -> Served:
+    def _to_feature_row(self, answers: Mapping[str, Any], q: int) -> Served:
         values: list[Any] = []
         for part in self.chain.parts:
             answer = answers.get(part.name)
@@ -166,7 +166,7 @@ class ChainRun:
         states = ["absent" if value is None else "value" for value in values]
         return Served(values, states, ["none"] * len(values), {}, q)
 
-    def _answer(self, answers: Mapping[str, Any]) -> Any:
+    def _combine_outputs(self, answers: Mapping[str, Any]) -> Any:
         if not answers:
             raise BadInput(
                 "a row matches no part of the chain", "Add a part without conditions to the chain."
@@ -185,7 +185,7 @@ class ChainRun:
             if spec.name not in part.reads
         }
 
-    def _refuse_unknown(self) -> None:
+    def _reject_unknown_fields(self) -> None:
         keys = {key.name for shape in self.shapes.values() for key in shape.keys}
         fields = {*self._fields()}
         conditions = {n for part in self.chain.parts for n in (*part.when, *part.unless)}

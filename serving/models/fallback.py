@@ -56,12 +56,12 @@ def predict_with_fallback(
     """
     if policy is None or isinstance(error, NO_FALLBACK_ERRORS):
         return None
-    request, reason = read_request(body), _reason(policy, error)
+    request, reason = read_request(body), _classify_failure(policy, error)
     result = (
         _try_fallback_model(find, score, policy, request, reason, now) if policy.fallback else None
     )
     if result is None and policy.constant is not None:
-        return _constant(policy, policy.constant, len(request.rows), reason)
+        return _constant_prediction(policy, policy.constant, len(request.rows), reason)
     return result
 
 
@@ -69,7 +69,7 @@ def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreRe
     """Returns the fallback constant as a one-row result, or None if it does not apply."""
     if policy is None or policy.constant is None or isinstance(error, NO_FALLBACK_ERRORS):
         return None
-    return _constant(policy, policy.constant, 1, _reason(policy, error)).scored
+    return _constant_prediction(policy, policy.constant, 1, _classify_failure(policy, error)).scored
 
 
 def _try_fallback_model(
@@ -94,14 +94,16 @@ def _try_fallback_model(
     return FallbackAnswer(model.version, scored._replace(degradation=degradation), model, rows, q)
 
 
-def _constant(policy: ServingPolicy, constant: float, rows: int, reason: str) -> FallbackAnswer:
+def _constant_prediction(
+    policy: ServingPolicy, constant: float, rows: int, reason: str
+) -> FallbackAnswer:
     """Returns the fallback constant for every row, labeled as version 0."""
     degradation = Degradation(4, {}, CONSTANT, reason)
     version = Version(policy.family or policy.model, 0, "fallback")
     return FallbackAnswer(version, ScoreResult([constant] * rows, [], degradation))
 
 
-def _reason(policy: ServingPolicy, error: Exception) -> str:
+def _classify_failure(policy: ServingPolicy, error: Exception) -> str:
     """Maps an error to a fallback reason, and logs unexpected errors."""
     if isinstance(error, NoFeatures):
         return "no features"
@@ -116,9 +118,12 @@ def _reason(policy: ServingPolicy, error: Exception) -> str:
 def restrict_request(request: Request, plan: RequestShape) -> Request:
     """Drops the entity keys and request fields that ``plan`` does not use."""
     keys, fields = {key.name for key in plan.keys}, {field.name for field in plan.fields}
-    rows = (Row(_only(row.entities, keys), _only(row.request, fields)) for row in request.rows)
+    rows = (
+        Row(_select_keys(row.entities, keys), _select_keys(row.request, fields))
+        for row in request.rows
+    )
     return request._replace(rows=tuple(rows))
 
 
-def _only(values: Mapping[str, object], names: set[str]) -> dict[str, object]:
+def _select_keys(values: Mapping[str, object], names: set[str]) -> dict[str, object]:
     return {name: value for name, value in values.items() if name in names}

@@ -125,7 +125,7 @@ class LoadedModel:
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """Scores a feature matrix. Raises CodeFailed for an invalid probability."""
         scores = self.runtime.predict(matrix)
-        if self.checks_scores and (problem := self.answer.why_invalid(scores)):
+        if self.checks_scores and (problem := self.answer.validation_error(scores)):
             raise CodeFailed(problem)
         self.watch(matrix, scores)
         return scores

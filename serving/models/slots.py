@@ -18,7 +18,7 @@ from typing import Any
 from tondo.features.errors import is_transient
 from tondo.serving.arms.split import CURRENT, SHADOW, Split, model_of
 from tondo.serving.arms.trial import Shadows, Trial
-from tondo.serving.capacity.dedicated_replicas import EVERYWHERE, Place
+from tondo.serving.capacity.dedicated_replicas import EVERYWHERE, ReplicaPlacement
 from tondo.serving.inputs.policy import by_model
 from tondo.serving.models.cache import ModelCache, reason_of
 from tondo.serving.models.desired import DesiredModel, DesiredState, estimated_bytes
@@ -85,7 +85,7 @@ class ModelSlots:
         cache: ModelCache,
         load_service: LoadService,
         foresee: Callable[[DesiredModel], None] = lambda model: None,
-        place: Place = EVERYWHERE,
+        place: ReplicaPlacement = EVERYWHERE,
     ) -> None:
         self._predictor = predictor
         self._cache = cache
@@ -200,9 +200,9 @@ class ModelSlots:
             services[service.plan.service] = service
         current = {model.name for model in desired.models if model.arm == CURRENT}
         refused = frozenset(current - models.keys())
-        return Loaded(models, services, refused, self._trials(desired.splits, models))
+        return Loaded(models, services, refused, self._build_trials(desired.splits, models))
 
-    def _trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
+    def _build_trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
         """Returns a trial for each split, reusing the trials of unchanged splits."""
         trials = self._predictor.loaded.trials
         unchanged = {name: trial for name, trial in trials.items() if trial.split in splits}

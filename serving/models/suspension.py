@@ -23,7 +23,7 @@ from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.model import Check
 
 _LAST_5, _LAST_32 = (1 << 5) - 1, (1 << 32) - 1
-_HALF = 16
+_BAD_CALL_THRESHOLD = 16
 _CHECKS_TO_RESUME = 3
 _DEFAULT_POLICY = ServingPolicy("")
 _log = logging.getLogger("tondo.serving")
@@ -57,13 +57,13 @@ class WatchedModels:
             return work(*arguments)
         except Exception as error:
             if _is_suspicious(error, check):
-                self._record(name).note(is_bad=True)
+                self._get_health(name).note(is_bad=True)
             raise
 
     def took(self, name: str, latency_us: int) -> None:
         """Records a call's latency, and starts tracking the model if the call was late."""
         if name not in self._records and latency_us >= self._late_us(name):
-            self._record(name).note(is_bad=True)
+            self._get_health(name).note(is_bad=True)
 
     def _call_watched(self, record: _ModelHealth, check: Check | None, work: Callable[[], T]) -> T:
         name = record.name
@@ -97,7 +97,7 @@ class WatchedModels:
         """Returns the lateness threshold: the longer of the model and request timeouts."""
         return max(self._budget_us(name), current_deadline().left())
 
-    def _record(self, name: str) -> _ModelHealth:
+    def _get_health(self, name: str) -> _ModelHealth:
         return self._records.setdefault(name, _ModelHealth(name, self._clock))
 
 
@@ -122,7 +122,7 @@ class _ModelHealth:
         """Records a call; returns whether five in a row, or half of the last 32, were bad."""
         with self._lock:
             bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32
-        return is_bad and (bad & _LAST_5 == _LAST_5 or bad.bit_count() >= _HALF)
+        return is_bad and (bad & _LAST_5 == _LAST_5 or bad.bit_count() >= _BAD_CALL_THRESHOLD)
 
     def suspend(self, reason: str) -> None:
         if not self.is_suspended:
@@ -145,7 +145,7 @@ class _ModelHealth:
             if all(check() * SECOND >= budget_us for _ in range(2)):
                 self.suspend("it takes longer than its deadline even for its own sample row")
             else:
-                self._passed()
+                self._record_success()
         except Exception as error:
             if not self.is_suspended:
                 _log.error("model check failed", exc_info=error, extra={"model": self.name})
@@ -153,7 +153,7 @@ class _ModelHealth:
         finally:
             self._is_checking = False
 
-    def _passed(self) -> None:
+    def _record_success(self) -> None:
         with self._lock:
             self._good_checks += 1
             if not self.is_suspended or self._good_checks >= _CHECKS_TO_RESUME:

@@ -124,7 +124,7 @@ def _drop_nan(values: NDArray[np.float64]) -> NDArray[np.float64]:
 
 
 _SMOOTHING = 0.5
-_NOTABLE_SHARE = 0.01
+_MIN_REPORTED_FRACTION = 0.01
 """The smallest expected fraction of unseen values that messages mention."""
 
 
@@ -194,7 +194,7 @@ class FeatureDrift:
             what = "new categories" if self.has_texts else "beyond the training range"
             within = " or new within it" if self.has_codes else ""
             text = f"{100 * self.outside:.3g}% {what}{within}"
-            if self.outside_expected >= _NOTABLE_SHARE:
+            if self.outside_expected >= _MIN_REPORTED_FRACTION:
                 text += f" ({self.outside_expected:.0%} expected)"
             return text
         if self.commonest is not None and self.commonest > self.commonest_threshold:
@@ -271,7 +271,7 @@ def psi(reference: Histogram, window: Histogram) -> float:
     p_total = reference.present + _SMOOTHING * bins
     q_total = window.present + _SMOOTHING * bins
     return sum(
-        _term((p + _SMOOTHING) / p_total, (q + _SMOOTHING) / q_total)
+        _psi_term((p + _SMOOTHING) / p_total, (q + _SMOOTHING) / q_total)
         for p, q in zip(reference.counts, window.counts, strict=True)
     )
 
@@ -407,5 +407,5 @@ def _missing_rate(histogram: Histogram) -> float:
     return histogram.missing / histogram.total if histogram.total else 0.0
 
 
-def _term(p: float, q: float) -> float:
+def _psi_term(p: float, q: float) -> float:
     return (p - q) * math.log(p / q)

@@ -109,7 +109,7 @@ def watched_columns(
     columns: Sequence[MatrixColumn], baseline: Baseline, answer: Answer
 ) -> WatchedColumns:
     """Returns a model's monitored columns. Derived inputs have no histogram."""
-    outputs = [name for column in columns for name in _outputs(column)]
+    outputs = [name for column in columns for name in _feature_names(column)]
     indexes = {name: index for index, name in enumerate(outputs) if name in baseline.features}
     inputs = _float32_edges({name: baseline.features[name] for name in indexes})
     scores = _float32_edges(baseline.scores)
@@ -155,7 +155,7 @@ def reference_histogram(bins: Bins) -> Histogram:
     )
 
 
-def _outputs(column: MatrixColumn) -> list[str]:
+def _feature_names(column: MatrixColumn) -> list[str]:
     """Returns the feature name for each matrix index that a column occupies, or ""."""
     name = column.expr.name if isinstance(column.expr, Col) and not column.tokenizer else ""
     if column.length is None:
@@ -175,13 +175,13 @@ def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
             limits = np.array(bins.limits or (), np.float64).astype(np.float32)
             # Rounded up, the lower limit could exclude the smallest value.
             limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
-        if np.isfinite(narrow).all() and _resolves_bins(wide, narrow) and _shows_range(limits):
+        if np.isfinite(narrow).all() and _resolves_bins(wide, narrow) and _resolves_range(limits):
             for_codes = np.array([np.inf] if bins.codes else [], np.float32)
             narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:], for_codes])
     return narrowed
 
 
-def _shows_range(limits: Matrix) -> bool:
+def _resolves_range(limits: Matrix) -> bool:
     """Whether float32 is precise enough to detect out-of-range values."""
     if not limits.size or not np.isfinite(limits).all():
         return True

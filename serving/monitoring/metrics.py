@@ -81,7 +81,7 @@ class BatchedMetrics:
 
     def flush(self) -> None:
         """Exports everything recorded since the last flush."""
-        self._flush_answers(_drain(self._answers))
+        self._flush_responses(_drain(self._answers))
         for (name, labels), amount in Counter(_drain(self._counted)).items():
             self._exporter.count(name, amount, dict(labels))
         values = sum(_drain(self._values))
@@ -108,7 +108,7 @@ class BatchedMetrics:
             except Exception as error:
                 _log.error("could not export metrics", exc_info=error)
 
-    def _flush_answers(self, answers: list[tuple[str, int, float]]) -> None:
+    def _flush_responses(self, answers: list[tuple[str, int, float]]) -> None:
         latencies = defaultdict[tuple[str, int], list[float]](list)
         for route, status, latency_us in answers:
             latencies[route, status].append(latency_us / 1_000)

@@ -24,7 +24,7 @@ from tondo.serving.prediction_logs.spool import SpoolSink
 
 _log = logging.getLogger("tondo.serving")
 _HASH_RANGE = 1 << 32
-_BATCH = 8_192
+_BATCH_SIZE = 8_192
 LOG_PREFIX = "lake.predictions_"
 _VARIANT = re.compile(r"_v[0-9a-f]{8}$")
 
@@ -89,15 +89,15 @@ class BufferedLog:
         try:
             record = _PackedEntry(entry.version, entry.plan, rows, pack_entry(entry))
         except Exception as error:
-            self._refuse(rows, error)
+            self._count_dropped(rows, error)
             return
         with self._counting:
-            has_room = self._waiting() < self._capacity
+            has_room = self._buffered_rows() < self._capacity
             self._taken += rows if has_room else 0
         if has_room:
             self._records.append(record)
         else:
-            self._refuse(rows, BufferError(f"the buffer is full ({self._capacity} rows)"))
+            self._count_dropped(rows, BufferError(f"the buffer is full ({self._capacity} rows)"))
         if self.writes_through:
             self.flush()
 
@@ -113,12 +113,12 @@ class BufferedLog:
         with self._writing:
             for batch in self._batches():
                 self._write(batch)
-            self._report()
+            self._log_dropped()
         return self.counts()
 
     def counts(self) -> LogCounts:
         """Returns the written, dropped and buffered row counts."""
-        return LogCounts(self._written, self._failed + self._refused, self._waiting())
+        return LogCounts(self._written, self._failed + self._refused, self._buffered_rows())
 
     def close(self) -> LogCounts:
         """Stops the thread and writes the remaining records."""
@@ -127,15 +127,15 @@ class BufferedLog:
             self._thread.join()
         return self.flush()
 
-    def _waiting(self) -> int:
+    def _buffered_rows(self) -> int:
         return self._taken - self._written - self._failed
 
-    def _refuse(self, rows: int, reason: Exception) -> None:
+    def _count_dropped(self, rows: int, reason: Exception) -> None:
         with self._counting:
             self._refused += rows
             self._reason = reason
 
-    def _report(self) -> None:
+    def _log_dropped(self) -> None:
         """Logs the dropped rows once per flush, because there may be thousands a second."""
         refused = self._refused
         if refused > self._reported:
@@ -150,11 +150,11 @@ class BufferedLog:
     def _batches(self) -> Iterator[list[_PackedEntry]]:
         """Yields the records buffered so far. Including later ones would create many tiny files."""
         waiting = len(self._records)
-        for start in range(0, waiting, _BATCH):
-            yield [self._records.popleft() for _ in range(min(_BATCH, waiting - start))]
+        for start in range(0, waiting, _BATCH_SIZE):
+            yield [self._records.popleft() for _ in range(min(_BATCH_SIZE, waiting - start))]
 
     def _write(self, pending: list[_PackedEntry]) -> None:
-        for records in _by_model(pending):
+        for records in _group_by_model(pending):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
                 origin = origin_of(version, records[0].plan)
@@ -176,7 +176,7 @@ def family_table(name: str) -> str:
     return _VARIANT.sub("", name)
 
 
-def _by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
+def _group_by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
     groups: dict[tuple[int, int], list[_PackedEntry]] = {}
     for record in records:
         groups.setdefault((id(record.version), id(record.plan)), []).append(record)

@@ -35,7 +35,7 @@ _CHUNK_ROWS = 4_096
 _ROWS_INDEX = 5
 """The index of the rows in a record."""
 
-_FIXED: tuple[tuple[str, pa.DataType], ...] = (
+_FIXED_COLUMNS: tuple[tuple[str, pa.DataType], ...] = (
     ("request_id", pa.string()),
     ("row", pa.int32()),
     ("service", pa.string()),
@@ -87,7 +87,7 @@ class BatchOrigin:
     def schema(self) -> pa.Schema:
         """The table schema: the standard log columns, followed by one column per feature."""
         features = zip(self.outputs, self.dtypes, strict=True)
-        fixed = {**dict(_FIXED), PREDICTION: to_arrow(self.answers)}
+        fixed = {**dict(_FIXED_COLUMNS), PREDICTION: to_arrow(self.answers)}
         return pa.schema([*fixed.items(), *((name, to_arrow(dtype)) for name, dtype in features)])
 
     @property
@@ -114,7 +114,7 @@ def origin_of(version: Version, plan: RequestShape) -> BatchOrigin:
 
 def fixed_columns() -> frozenset[str]:
     """Returns the names of the log's standard, non-feature columns."""
-    return frozenset(name for name, _ in _FIXED)
+    return frozenset(name for name, _ in _FIXED_COLUMNS)
 
 
 def pack_entry(entry: PredictionEntry) -> bytes:
@@ -136,7 +136,7 @@ def read_batch(payload: bytes) -> pa.Table:
     stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
     stream.feed(payload)
     origin = BatchOrigin(*next(stream))
-    tables = (_table(origin, records) for records in _chunks(stream))
+    tables = (_build_table(origin, records) for records in _chunks(stream))
     return pa.concat_tables([origin.schema.empty_table(), *tables])
 
 
@@ -158,7 +158,9 @@ def _pack_record(entry: PredictionEntry, start: int) -> bytes:
     scored, chunk = entry.scored, slice(start, start + _MAX_RECORD_ROWS)
     features = scored.served[chunk]
     served = (
-        _by_entity(features) if isinstance(features, ServedBatch) else [*map(_by_row, features)]
+        _encode_entity_groups(features)
+        if isinstance(features, ServedBatch)
+        else [*map(_encode_row, features)]
     )
     header = entry.request_id, start, entry.logged_at, entry.latency_us, scored.degradation.level
     record = *header, entry.rows[chunk], scored.predictions[chunk], served
@@ -166,12 +168,12 @@ def _pack_record(entry: PredictionEntry, start: int) -> bytes:
     return content
 
 
-def _by_row(row: Served) -> tuple[object, ...]:
+def _encode_row(row: Served) -> tuple[object, ...]:
     substitutes = None if row.is_plain else row.substitutes
     return row.at, row.values, _non_default_states(row.states), substitutes, row.positions
 
 
-def _by_entity(features: ServedBatch) -> dict[str, object]:
+def _encode_entity_groups(features: ServedBatch) -> dict[str, object]:
     groups = [
         (
             group.role,
@@ -202,25 +204,27 @@ def _packer() -> Any:
     return _packers.packer
 
 
-def _table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
-    rows = [row for record in records for row in _rows(origin, record)]
+def _build_table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
+    rows = [row for record in records for row in _decode_rows(origin, record)]
     request_ids, row_numbers, *others = zip(*(row[0] for row in rows), strict=True)
     features = zip(*(row[1] for row in rows), strict=True)
     shared = (origin.service, origin.family, origin.version, origin.arm)
     constants = (pa.repeat(value, len(rows)) for value in shared)
     columns = (request_ids, row_numbers, *constants, *others, *features)
     schema = origin.schema
-    arrays = [_array(column, field.type) for column, field in zip(columns, schema, strict=True)]
+    arrays = [
+        _build_array(column, field.type) for column, field in zip(columns, schema, strict=True)
+    ]
     return pa.Table.from_arrays(arrays, schema=schema)
 
 
-def _rows(
+def _decode_rows(
     origin: BatchOrigin, record: Any
 ) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
     """Yields each row's standard values, excluding header fields, and its feature values."""
     request_id, start, logged_at, latency_us, level, rows, predictions, served = record
     if isinstance(served, Mapping):
-        served = _rows_of(served, len(rows))
+        served = _expand_entity_groups(served, len(rows))
     items = zip(rows, predictions, served, strict=True)
     for index, (row, prediction, (at, values, states, substitutes, positions)) in enumerate(items):
         yield (
@@ -242,7 +246,7 @@ def _rows(
         )
 
 
-def _rows_of(features: Mapping[str, Any], count: int) -> Iterator[tuple[object, ...]]:
+def _expand_entity_groups(features: Mapping[str, Any], count: int) -> Iterator[tuple[object, ...]]:
     """Expands features grouped by entity into one tuple per row."""
     order = [output for _, outputs, _, _ in features["groups"] for output in outputs]
     indexes = sorted(range(len(order)), key=order.__getitem__)
@@ -260,7 +264,7 @@ def _rows_of(features: Mapping[str, Any], count: int) -> Iterator[tuple[object, 
         yield features["at"], in_order, tuple(states[i] for i in indexes), None, positions
 
 
-def _array(values: Any, dtype: pa.DataType) -> pa.Array:
+def _build_array(values: Any, dtype: pa.DataType) -> pa.Array:
     if isinstance(values, pa.Array):
         return values
     if pa.types.is_map(dtype):

@@ -24,7 +24,7 @@ import pyarrow as pa
 from tondo.features.system.files import atomic_write
 from tondo.serving.prediction_logs.records import read_batch
 
-_NOTE = "batch.json"
+_MANIFEST = "batch.json"
 _SUFFIX = ".records"
 _UNREADABLE_SUFFIX = ".unreadable"
 _FILES_PER_BATCH = 512
@@ -115,14 +115,14 @@ class SpoolCommitter:
 
     def _batches(self, directory: Path) -> Iterator[list[str]]:
         """Yields any interrupted commit first, then new batches of files with the same columns."""
-        manifest = directory / _NOTE
+        manifest = directory / _MANIFEST
         if manifest.exists():
             yield orjson.loads(manifest.read_bytes())
         names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
-        for group in _by_columns(names):
+        for group in _group_by_schema(names):
             for start in range(0, len(group), _FILES_PER_BATCH):
                 batch = group[start : start + _FILES_PER_BATCH]
-                _write_note(manifest, batch)
+                _write_manifest(manifest, batch)
                 yield batch
 
     def _commit_batch(self, directory: Path, names: list[str]) -> int:
@@ -137,7 +137,7 @@ class SpoolCommitter:
                 rows = records.num_rows
         for name in names:
             (directory / name).unlink(missing_ok=True)
-        (directory / _NOTE).unlink()
+        (directory / _MANIFEST).unlink()
         return rows
 
 
@@ -157,14 +157,14 @@ def _read(path: Path) -> pa.Table | None:
         return None
 
 
-def _by_columns(names: list[str]) -> list[list[str]]:
+def _group_by_schema(names: list[str]) -> list[list[str]]:
     groups: dict[str, list[str]] = {}
     for name in names:
         groups.setdefault(name.rpartition("-")[2], []).append(name)
     return list(groups.values())
 
 
-def _write_note(path: Path, names: list[str]) -> None:
+def _write_manifest(path: Path, names: list[str]) -> None:
     with atomic_write(path, sync=True) as temporary:
         temporary.write_bytes(orjson.dumps(names))
 

@@ -45,7 +45,9 @@ class Traces:
         """Returns a request's trace context, or None if the request is not sampled."""
         if b"traceparent" in headers:
             carrier = {name: headers.get(name.encode(), b"").decode("latin-1") for name in _HEADERS}
-            parent = _parent({name: value[:_MAX_HEADER_LENGTH] for name, value in carrier.items()})
+            parent = _extract_context(
+                {name: value[:_MAX_HEADER_LENGTH] for name, value in carrier.items()}
+            )
             context = trace.get_current_span(parent).get_span_context()
             if context.is_valid:
                 return parent if context.trace_flags.sampled else None
@@ -64,7 +66,7 @@ class Traces:
 
         ``attributes`` is attached to the span. ``start`` is in UTC µs and defaults to now.
         """
-        context = _parent({"traceparent": parent}) if isinstance(parent, str) else parent
+        context = _extract_context({"traceparent": parent}) if isinstance(parent, str) else parent
         start_ns = None if start is None else start * 1_000
         with self._tracer.start_as_current_span(
             name, context, kind, attributes, start_time=start_ns
@@ -95,7 +97,7 @@ def open_traces(url: str, rate: float) -> Traces:
     return Traces(OTLPSpanExporter(endpoint=url), rate)
 
 
-def _parent(carrier: Mapping[str, str]) -> Context:
+def _extract_context(carrier: Mapping[str, str]) -> Context:
     return _W3C.extract(carrier, Context())
 
 

@@ -164,14 +164,14 @@ class FileKeys:
             if stamp == self._stamp:
                 return
             entries = json.loads(self._path.read_bytes())
-            self._grants = {entry["sha256"].lower(): _grant(entry) for entry in entries}
+            self._grants = {entry["sha256"].lower(): _parse_grant(entry) for entry in entries}
             self._accepted, self._limited = set(), {}
             self._stamp = stamp
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             _log.error("could not read the API keys: %s", error)
 
 
-def _grant(entry: Mapping[str, Any]) -> _Grant:
+def _parse_grant(entry: Mapping[str, Any]) -> _Grant:
     expires_at, only = entry.get("expires_at"), tuple(entry.get("only", ()))
     return _Grant(entry.get("name", ""), only, None if expires_at is None else int(expires_at))
 

@@ -39,31 +39,33 @@ def predict(predictor: Predictor, call: Call) -> Reply:
     if call.kind == ARROW:
         return _predict_table(predictor, call)
     body, explain = parse_json(call.body), call.wants_provenance
-    return _json(predictor.predict(call.arguments["model"], body, call.id, explain=explain))
+    return _json_reply(predictor.predict(call.arguments["model"], body, call.id, explain=explain))
 
 
 def features(predictor: Predictor, call: Call) -> Reply:
     """Handles an online feature request."""
     body, explain = parse_json(call.body), call.wants_provenance
-    return _json(predictor.features(call.arguments["service"], body, call.id, explain=explain))
+    return _json_reply(
+        predictor.features(call.arguments["service"], body, call.id, explain=explain)
+    )
 
 
 def openapi(predictor: Predictor, call: Call) -> Reply:
     """Returns the OpenAPI document for the service or for one model."""
     name = call.arguments.get("model", "")
-    return _json(document(name, predictor.model(name)) if name else document())
+    return _json_reply(document(name, predictor.model(name)) if name else document())
 
 
 def _predict_table(predictor: Predictor, call: Call) -> Reply:
     name = call.arguments["model"]
-    request = _request(predictor, name, read_table(call.body))
+    request = _request_from_table(predictor, name, read_table(call.body))
     response = predictor.predict(name, request, call.id, explain=call.wants_provenance)
     columns = columns_of(response.pop("predictions"), response.pop("predicted_classes", ()))  # type: ignore[arg-type]
     metadata = {name: orjson.dumps(value, option=_OPTIONS) for name, value in response.items()}
     return Reply(write_arrow_stream(columns, metadata), ARROW)
 
 
-def _request(predictor: Predictor, name: str, table: pa.Table) -> Request:
+def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Request:
     try:
         return request_of(predictor.model(name).plan, table)
     except (UnknownModel, Unavailable):
@@ -72,14 +74,14 @@ def _request(predictor: Predictor, name: str, table: pa.Table) -> Request:
         return untyped_request(table)
 
 
-def _json(response: object) -> Reply:
+def _json_reply(response: object) -> Reply:
     return Reply(orjson.dumps(response, option=_OPTIONS))
 
 
 def ready(predictor: Predictor, call: Call) -> Reply:
     """Handles the readiness probe. Raises Unavailable if any model failed to load."""
     check_models_ready(predictor.loaded.refused)
-    return _json({"ready": True})
+    return _json_reply({"ready": True})
 
 
 def infer(predictor: Predictor, call: Call) -> Reply:
@@ -99,7 +101,7 @@ def infer(predictor: Predictor, call: Call) -> Reply:
     return Reply(compressed, reply.kind, (*reply.headers, (b"content-encoding", b"gzip")))
 
 
-def _model(predictor: Predictor, call: Call) -> LoadedModel:
+def _resolve_model(predictor: Predictor, call: Call) -> LoadedModel:
     return ready_model(predictor, call.arguments["model"], call.arguments.get("version", ""))
 
 
@@ -174,15 +176,15 @@ def _infer_reply(result: InferResult) -> Reply:
         outputs.append(output)
     message["outputs"] = outputs
     if not raw:
-        return _json(message)
+        return _json_reply(message)
     head = orjson.dumps(message)
     size = (b"inference-header-content-length", b"%d" % len(head))
     return Reply(b"".join((head, *raw)), b"application/octet-stream", (size,))
 
 
 def _model_ready(predictor: Predictor, call: Call) -> Reply:
-    _model(predictor, call)
-    return _json({"name": call.arguments["model"], "ready": True})
+    _resolve_model(predictor, call)
+    return _json_reply({"name": call.arguments["model"], "ready": True})
 
 
 _HANDLERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
@@ -190,25 +192,25 @@ _HANDLERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
     "features": features,
     "infer": infer,
     "events": lambda predictor, call: None,  # the HTTP application passes them on
-    "models": lambda predictor, call: _json({"models": predictor.models()}),
+    "models": lambda predictor, call: _json_reply({"models": predictor.models()}),
     "openapi": openapi,
-    "health": lambda predictor, call: _json({"status": "ok"}),
-    "server": lambda predictor, call: _json(_SERVER),
-    "live": lambda predictor, call: _json({"live": True}),
+    "health": lambda predictor, call: _json_reply({"status": "ok"}),
+    "server": lambda predictor, call: _json_reply(_SERVER),
+    "live": lambda predictor, call: _json_reply({"live": True}),
     "ready": ready,
     "model_ready": _model_ready,
-    "metadata": lambda predictor, call: _json(
-        model_metadata(call.arguments["model"], _model(predictor, call))
+    "metadata": lambda predictor, call: _json_reply(
+        model_metadata(call.arguments["model"], _resolve_model(predictor, call))
     ),
 }
-_LIMITED = ("predict", "features", "infer")
+_ADMISSION_CONTROLLED = ("predict", "features", "infer")
 """The operations that have a deadline and go through admission control."""
 OPERATIONS = {
     route.operation: ServedOperation(
         route.operation,
         _HANDLERS[route.operation],
         route.is_open,
-        is_cheap=route.operation not in _LIMITED,
+        is_cheap=route.operation not in _ADMISSION_CONTROLLED,
     )
     for route in ROUTES
 }

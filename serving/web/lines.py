@@ -128,7 +128,7 @@ class _Stream:
         """Yields response lines. A fatal error is reported in the last line."""
         offset = 0
         try:
-            async for lines in _lines(parts):
+            async for lines in _split_lines(parts):
                 for start in range(0, len(lines), _BATCH_SIZE):
                     group = lines[start : start + _BATCH_SIZE]
                     # The turn ends before the work, so that loading a model does not block other
@@ -137,9 +137,9 @@ class _Stream:
                         await asyncio.sleep(0)
                     answers = await self._process_lines(group, offset)
                     offset += len(group)
-                    yield b"".join(map(_line, answers))
+                    yield b"".join(map(_encode_line, answers))
         except Exception as error:
-            yield _line({**_problem(offset, error, self._call.id), "ends_stream": True})
+            yield _encode_line({**_error_line(offset, error, self._call.id), "ends_stream": True})
 
     async def _process_lines(self, lines: Sequence[bytes], offset: int) -> list[ResponseLine]:
         """Returns the response lines for a group of lines, numbered from ``offset``."""
@@ -151,8 +151,8 @@ class _Stream:
                     try:
                         rows.append(NumberedRow(number, _read(line)))
                     except BadInput as error:
-                        responses[number] = _problem(number, error)
-                for run in _runs(rows):
+                        responses[number] = _error_line(number, error)
+                for run in _group_by_timestamp(rows):
                     responses |= await self._predict(admitted, run)
         except Exception as error:
             # If the client's own deadline has passed, that is not our fault.
@@ -193,7 +193,7 @@ class _Stream:
             )
         except BadInput as error:
             if len(run) == 1:
-                return {offset: _problem(offset, error)}
+                return {offset: _error_line(offset, error)}
             per_row = [await self._predict(admitted, [row]) for row in run]
             return {number: answer for responses in per_row for number, answer in responses.items()}
         shared = {"version": answer["model"]["version"]}
@@ -210,7 +210,7 @@ class _Stream:
         return dict(responses)
 
 
-async def _lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
+async def _split_lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
     """Splits body chunks into complete lines. Raises BadInput if a line is too long."""
     rest = b""
     async for part in parts:
@@ -228,7 +228,7 @@ def _read(line: bytes) -> Request:
     return request
 
 
-def _runs(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
+def _group_by_timestamp(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
     """Groups consecutive rows with the same time, which are scored and logged together."""
 
     def run_of(index: int) -> tuple[int | None, int]:
@@ -239,10 +239,10 @@ def _runs(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
         yield [rows[index] for index in indexes]
 
 
-def _line(answer: ResponseLine) -> bytes:
+def _encode_line(answer: ResponseLine) -> bytes:
     return orjson.dumps(answer, option=orjson.OPT_APPEND_NEWLINE)
 
 
-def _problem(row: int, error: Exception, request_id: str = "") -> ResponseLine:
+def _error_line(row: int, error: Exception, request_id: str = "") -> ResponseLine:
     what, hint = message_of(error, request_id)
     return {"row": row, "status": status_of(error)[0], "detail": what, "hint": hint}

@@ -82,7 +82,7 @@ class IncomingBody:
         if encoding is None:
             return body
         content = await asyncio.to_thread(_decompress, body, encoding.lower())
-        self._hold(len(content))
+        self._reserve_memory(len(content))
         return content
 
     async def drop(self) -> None:
@@ -117,7 +117,7 @@ class IncomingBody:
             # request.
             if refusal is None and size <= MAX_BODY:
                 try:
-                    self._hold(len(part))
+                    self._reserve_memory(len(part))
                     parts.append(part)
                 except Overloaded as error:
                     refusal = error
@@ -130,7 +130,7 @@ class IncomingBody:
             raise refusal
         return b"".join(parts)
 
-    def _hold(self, size: int) -> None:
+    def _reserve_memory(self, size: int) -> None:
         bodies = self._bodies
         if bodies.held + size > bodies.most:
             what = f"in-flight request bodies already use {bodies.held:,} bytes"

@@ -72,9 +72,9 @@ def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
     )
 
 
-def _pattern(path: str) -> re.Pattern[str]:
+def _compile_path(path: str) -> re.Pattern[str]:
     argument = rf"(?P<\1>[^/]{{1,{MAX_ARGUMENT_LENGTH}}})"
     return re.compile(re.sub(r"{(\w+)}", argument, path) + "/?")
 
 
-_PATTERNS = [(route, _pattern(route.path).fullmatch) for route in ROUTES]
+_PATTERNS = [(route, _compile_path(route.path).fullmatch) for route in ROUTES]

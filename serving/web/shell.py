@@ -143,10 +143,10 @@ class PredictionApp:
                 reply = await self.handler.answer(call, body)
                 if route.operation == "events":
                     reply = await self._push(call)
-            response = _response(200, reply, call.id)
+            response = _build_http_response(200, reply, call.id)
         except Exception as error:
             await body.drop()
-            response = self._problem(error, call)
+            response = self._error_response(error, call)
         status, headers, content = response
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": content})
@@ -162,22 +162,22 @@ class PredictionApp:
         if call.operation.is_cheap or not is_plain or BUSY.is_stuck:
             return None
         try:
-            return _response(200, self.handler.handle_inline(call), call.id)
+            return _build_http_response(200, self.handler.handle_inline(call), call.id)
         except NotLoaded:
             return None
         except Exception as error:
-            return self._problem(error, call)
+            return self._error_response(error, call)
         finally:
             # Do not leak the ID and deadline to later work on this connection.
             REQUEST_ID.set("")
             set_deadline(NO_DEADLINE)
 
-    def _problem(self, error: Exception, call: Call) -> Response:
+    def _error_response(self, error: Exception, call: Call) -> Response:
         status, body = problem_of(error, call.id)
         headers = headers_of(error)
         if DIRECT in call.headers or (status == 504 and not self._caused_timeout(call)):
             headers = (*headers, _EXCLUDED)
-        return _response(status, Reply(body, PROBLEM_JSON, headers), call.id)
+        return _build_http_response(status, Reply(body, PROBLEM_JSON, headers), call.id)
 
     def _caused_timeout(self, call: Call) -> bool:
         """Whether a timeout was the service's fault rather than the client's."""
@@ -226,7 +226,7 @@ def ingress_middlewares() -> list[object]:
     return [Middleware(FastLane)]
 
 
-def _response(status: int, reply: Reply, request_id: str) -> Response:
+def _build_http_response(status: int, reply: Reply, request_id: str) -> Response:
     headers = [
         (b"content-type", reply.kind),
         (b"content-length", b"%d" % len(reply.body)),

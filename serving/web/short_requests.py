@@ -61,7 +61,7 @@ class ShortRequests(OneWriteProtocol):
         """Chooses between the fast path and the ASGI path."""
         headers = dict(self.headers)
         if self._is_short(headers):
-            path, query = _target(self.url)
+            path, query = _split_url(self.url)
             self._short = Call(self.root_path + path, headers, query=query)
         else:
             self._begin(headers)
@@ -80,7 +80,7 @@ class ShortRequests(OneWriteProtocol):
             self._is_first = False
             if self._try_inline(request):
                 self._short = None
-                self._remember(request)
+                self._cache_headers(request)
                 return
             self._begin(request.headers)
         super().on_message_complete()
@@ -113,14 +113,14 @@ class ShortRequests(OneWriteProtocol):
             return None
         return Call(head.path, head.headers, data[end:], head.query)
 
-    def _remember(self, request: Call) -> None:
+    def _cache_headers(self, request: Call) -> None:
         """Caches the parsed headers of a request that arrived in a single read."""
         length = len(request.body)
         head = self._data[: len(self._data) - length]
         if head.endswith(_END) and head.count(_END) == 1:
             if len(_heads) >= _CACHE_SIZE:
                 _heads.clear()
-            path, query = _target(self.url)
+            path, query = _split_url(self.url)
             _heads[head] = _Head(self.root_path + path, query, request.headers, length)
 
     def _is_free(self) -> bool:
@@ -157,7 +157,7 @@ class ShortRequests(OneWriteProtocol):
             super().on_body(request.body)
 
     def _written(self, status: int, headers: Headers, body: bytes) -> bytes:
-        first = _first_lines(status, tuple(self.server_state.default_headers))
+        first = _encode_preamble(status, tuple(self.server_state.default_headers))
         return b"".join((first, *[b"%b: %b\r\n" % header for header in headers], b"\r\n", body))
 
     # Uvicorn starts and cancels a timer for each request. Here one timer looks at the time of the
@@ -205,13 +205,13 @@ _heads: dict[bytes, _Head] = {}
 
 
 @lru_cache(_CACHE_SIZE)
-def _target(url: bytes) -> tuple[str, bytes]:
+def _split_url(url: bytes) -> tuple[str, bytes]:
     """The path and query of a URL, as Uvicorn reads them."""
     parsed = httptools.parse_url(url)
     return unquote(parsed.path.decode("ascii")), parsed.query or b""
 
 
 @lru_cache(64)
-def _first_lines(status: int, headers: tuple[tuple[bytes, bytes], ...]) -> bytes:
+def _encode_preamble(status: int, headers: tuple[tuple[bytes, bytes], ...]) -> bytes:
     """The status line, and the headers that Uvicorn adds to each response."""
     return b"".join((STATUS_LINE[status], *[b"%b: %b\r\n" % header for header in headers]))

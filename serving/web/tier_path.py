@@ -7,7 +7,12 @@ from time import perf_counter_ns
 import orjson
 
 from tondo.features.errors import TondoError
-from tondo.serving.capacity.dedicated_replicas import SHARED, Place, Whose, path_of
+from tondo.serving.capacity.dedicated_replicas import (
+    SHARED,
+    ReplicaGroup,
+    ReplicaPlacement,
+    path_of,
+)
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.call import Call
 from tondo.serving.web.problem import PROBLEM_JSON
@@ -23,7 +28,7 @@ class TierPath:
     shared replicas, because HAProxy disables retries for them by path.
     """
 
-    def __init__(self, app: FastPathApp, handler: RequestHandler, place: Place) -> None:
+    def __init__(self, app: FastPathApp, handler: RequestHandler, place: ReplicaPlacement) -> None:
         self._app = app
         self._handler = handler
         self._place = place
@@ -51,7 +56,7 @@ class TierPath:
         group = self._target_group("POST", call)
         return self._app.at_once(call) if group == self._place.mine else None
 
-    def _target_group(self, method: str, call: Call) -> Whose:
+    def _target_group(self, method: str, call: Call) -> ReplicaGroup:
         """Returns the replica group for a request. Invalid requests are handled locally."""
         try:
             route, arguments = find(method, call.path)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.servers.storage import StorageServer
-from tondo.app.backup.service.standby import Standby, is_kept, take_over
+from tondo.app.backup.service.standby import Standby, is_standby_enabled, take_over
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.system.storage import open_storage
@@ -122,4 +122,4 @@ def test_there_is_a_copy_if_servers_keep_the_rest(
     environment: dict[str, str], changed: dict[str, str], kept: bool, tmp_path: Path
 ) -> None:
     """Else a new machine would go on without features or events, and say nothing."""
-    assert is_kept(machine(environment | changed, tmp_path).settings) == kept
+    assert is_standby_enabled(machine(environment | changed, tmp_path).settings) == kept

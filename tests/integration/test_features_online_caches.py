@@ -24,7 +24,7 @@ from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.cluster.service.loop.on_ray import build_cache
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
-from tondo.app.diagnostics.service.doctor import examine
+from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.installation.actor_names import cache_actors
 from tondo.app.installation.compose import Platform
@@ -130,7 +130,7 @@ def test_a_shared_cache_in_redis(
     assert tier.get([b"a", b"b"]) == [None] * 2
 
     def finding() -> str:
-        (found,) = (each for each in examine(platform) if each.check == "shared cache")
+        (found,) = (each for each in run_doctor_checks(platform) if each.check == "shared cache")
         return found.state
 
     with Client(port=redis.port) as client:

@@ -27,7 +27,7 @@ from tests.support.features.online_promises import (
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
-from tondo.features.online.cassandra.cells import StoredPosition, new_tail
+from tondo.features.online.cassandra.cells import StoredPosition, new_tail_name
 from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.catalog import with_head
 from tondo.features.online.memory import MemoryStore
@@ -128,7 +128,7 @@ def test_what_a_dead_writer_began_is_removed_a_day_later(database: Database) -> 
     """A writer that was killed leaves no cells for ever, and none that lives is disturbed."""
     clock = ManualClock()
     store = CassandraStore(emptied(database), clock=clock, grace_s=1)
-    dead = VersionPart(1, new_tail(clock.now()), clock.now())
+    dead = VersionPart(1, new_tail_name(clock.now()), clock.now())
     store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
     store._parts.fill_tail(VIEW, dead, [(b"%d" % i, b"cell") for i in range(100)])
     clock.advance(23 * 3_600 * SECOND_US)
@@ -366,7 +366,7 @@ def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
         store.write_tail(SECOND, [(b"b", secret), (secret, b"x"), (b"c", b"kept")])
         store.publish(SECOND)
         store.write_head(SECOND, 0, [(secret, b"head"), (b"c", b"head")], Head(1, 1, 1))
-        dead = VersionPart(3, new_tail(1), 1)
+        dead = VersionPart(3, new_tail_name(1), 1)
         store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
         store._parts.fill_tail(VIEW, dead, [(secret, b"cell")])
         cassandra.tool("flush", "erased")

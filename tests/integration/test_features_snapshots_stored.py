@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.servers.storage import StorageServer
 from tests.support.features.snapshots import found, saved
 from tests.support.stored import new_folder
-from tondo.features.stream.snapshots import Snapshots, StorageMarks
+from tondo.features.stream.snapshots import ObjectMarkerStore, Snapshots
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.stored import NearCopies, StoredArtifacts, StoredFolders
 
@@ -17,7 +17,9 @@ def test_snapshots_can_be_on_a_storage(tmp_path: Path, storage: StorageServer) -
     place, shared = new_folder(storage), tmp_path / "shared"
     snapshots = Snapshots(shared, LocalArtifacts(shared))
     files = StoredFolders(place.at("files"), NearCopies(tmp_path / "near", 1_000_000))
-    distant = Snapshots(tmp_path / "work", StoredArtifacts(files), StorageMarks(place.at("marks")))
+    distant = Snapshots(
+        tmp_path / "work", StoredArtifacts(files), ObjectMarkerStore(place.at("marks"))
+    )
     saved(tmp_path / "a", snapshots, 5, 7)
     distant.take_over(snapshots)
     distant.take_over(snapshots)

@@ -120,10 +120,10 @@ def test_serve_knows_whether_replicas_are_spread(clients: Clients, tmp_path: Pat
 
 def test_replicas_of_a_model_have_what_it_needs(clients: Clients, tmp_path: Path) -> None:
     """A part of a GPU, which Ray only believes to be there, and memory."""
-    from tondo.serving.capacity.dedicated_replicas import Needs
+    from tondo.serving.capacity.dedicated_replicas import ReplicaResources
     from tondo.serving.on_ray import deploy, end_own, own_replicas
 
-    needs, build = Needs(gpus=0.25, memory_gb=0.1), partial(build_replica, str(tmp_path))
+    needs, build = ReplicaResources(gpus=0.25, memory_gb=0.1), partial(build_replica, str(tmp_path))
     deploy(build, (MODEL,), are_asked=False, replicas=1, num_cpus=0.1, needs=needs)
     wait_until(lambda: (own := own_replicas().get(MODEL)) and own.is_ready, 120, "they run")
     assert own_replicas()[MODEL].needs == needs

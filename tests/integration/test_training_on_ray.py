@@ -22,8 +22,8 @@ from tondo.features.system.ray_internals import is_draining, lean_trainer
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
 from tondo.training.on_ray.checkpoint_index import INDEX
-from tondo.training.on_ray.notes import RayNotes
-from tondo.training.on_ray.trainer import _ray_class
+from tondo.training.on_ray.notes import RayWorkerStore
+from tondo.training.on_ray.trainer import _ray_trainer_class
 from tondo.training.progress import silent
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.port import TrainingJob
@@ -151,7 +151,9 @@ def test_a_wrong_parameter_ends_with_the_reason(job: TrainingJob, tmp_path: Path
 @pytest.mark.newest_ray
 def test_a_run_has_no_helper_that_watches_another_cluster() -> None:
     """It would take the run for a dead one, and its processes are not needed."""
-    callbacks = lean_trainer(_ray_class(1, ""), print)(lambda: None)._create_default_callbacks()
+    callbacks = lean_trainer(_ray_trainer_class(1, ""), print)(
+        lambda: None
+    )._create_default_callbacks()
     names = {type(callback).__name__ for callback in callbacks}
     assert names >= {"BackendSetupCallback"}
     assert names.isdisjoint({"PlacementGroupCleanerCallback", "DatasetsCallback"})
@@ -160,10 +162,10 @@ def test_a_run_has_no_helper_that_watches_another_cluster() -> None:
 @pytest.mark.newest_ray
 def test_processes_on_other_nodes_find_notes() -> None:
     """Where they share no disk, through Ray, which also tells them that their node drains."""
-    notes = RayNotes("run")
+    notes = RayWorkerStore("run")
     notes.write("progress", [3])
     assert (notes.names(), notes.read("progress")) == (["progress"], [3])
-    assert RayNotes("other").names() == []
+    assert RayWorkerStore("other").names() == []
     notes.remove("progress")
     assert notes.read("progress") is None
     assert not is_draining(ray.get_runtime_context().get_node_id())

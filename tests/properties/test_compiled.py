@@ -56,10 +56,10 @@ def test_results_are_parted_alike(data: st.DataObject) -> None:
     """In any order, also some of them only or twice."""
     results = data.draw(st.lists(FINISHED, min_size=1, max_size=9))
     places = data.draw(st.lists(st.integers(0, len(results) - 1), min_size=1, max_size=9))
-    found = views.splitter(places)(results)
+    found = views.build_splitter(places)(results)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(views, "native", None)
-        expected = views.splitter(places)(results)
+        expected = views.build_splitter(places)(results)
     assert repr(found) == repr(expected)
     assert all(type(part) is list for part in (*found, *expected))
 

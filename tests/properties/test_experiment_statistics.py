@@ -9,12 +9,12 @@ from scipy import stats
 from tondo.app.experiments.policy.statistics import (
     apply_cuped,
     difference,
+    fdr_threshold,
     half_width,
-    mixture_for,
+    optimal_mixture,
     p_values,
     paired_difference,
     sample_ratio,
-    shared_alpha,
     unit_means,
 )
 from tondo.app.experiments.service.comparing import BETTER, OPEN, WORSE, Comparison, decide
@@ -22,7 +22,7 @@ from tondo.app.experiments.service.deciding import adapted_shares, best_probabil
 from tondo.examples.bench.experiments import METRICS, drift, false_alarms
 
 ALPHA = 0.05
-MIXTURE = mixture_for(10_000, ALPHA)
+MIXTURE = optimal_mixture(10_000, ALPHA)
 
 
 @pytest.mark.parametrize("metric", METRICS)
@@ -68,7 +68,7 @@ def test_discoveries_are_those_of_benjamini_and_hochberg() -> None:
     random = np.random.default_rng(2)
     for _ in range(200):
         found = random.beta(0.3, 2, size=random.integers(1, 9))
-        level = shared_alpha(found.tolist(), ALPHA)
+        level = fdr_threshold(found.tolist(), ALPHA)
         adjusted_values = stats.false_discovery_control(found)
         assert (found <= level).tolist() == (adjusted_values <= ALPHA).tolist()
 

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from tondo.features.online.cassandra.cells import (
     StoredPosition,
     head_timestamp,
-    new_head,
-    new_tail,
+    new_head_name,
+    new_tail_name,
     pack_position,
     removal_timestamp,
     unpack_position,
@@ -62,7 +62,7 @@ def test_the_cell_of_the_higher_offset_wins(
     first: int, one: tuple[int, int], other: tuple[int, int]
 ) -> None:
     """Two writers of one head agree on the order of their cells, without asking each other."""
-    for name in (new_head(3, first, NOW), OLD_HEAD):
+    for name in (new_head_name(3, first, NOW), OLD_HEAD):
         stamps = [head_timestamp(name, StoredPosition(Head(first + o), a)) for o, a in (one, other)]
         assert (stamps[0] < stamps[1]) == (one < other)
 
@@ -78,7 +78,7 @@ def test_a_head_of_an_earlier_release_goes_on(offset: int, again: int) -> None:
 @given(first=OFFSETS, rate=st.integers(0, 50_000), hours=st.integers(0, 1_000))
 def test_marks_of_removed_cells_lie_below_later_data(first: int, rate: int, hours: int) -> None:
     """And above the cells, so that they hide them until Cassandra can remove both."""
-    head, tail = new_head(0, first, NOW), new_tail(NOW)
+    head, tail = new_head_name(0, first, NOW), new_tail_name(NOW)
     end = NOW + hours * HOUR
     last = StoredPosition(Head(first + rate * 3_600 * hours))
     written = head_timestamp(head, last)

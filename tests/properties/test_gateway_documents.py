@@ -23,7 +23,7 @@ from tondo.genai_gateway.guardrails.schema_words import (
     REQUEST_FIELDS,
     WORD_FIELDS,
 )
-from tondo.genai_gateway.guardrails.steps import Guard, InputVisitor, OutputVisitor, Report
+from tondo.genai_gateway.guardrails.steps import Guard, GuardrailReport, InputVisitor, OutputVisitor
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.gemini import GeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
@@ -85,7 +85,7 @@ def test_what_is_harmless_leaves_as_it_was_written(surface: Any, body: Any) -> N
     """Words of the schema, names and media are no texts, even for a visitor that takes them all."""
     guard = Guard(Policy("p", 1, (Step("pii", "replace", ("input",)),), unread="pass"))
     request = surface.read(body())
-    visitor = InputVisitor(guard, Vault(), Report("p"))
+    visitor = InputVisitor(guard, Vault(), GuardrailReport("p"))
     assert redact_request(request, visitor).document == body()
     strict = orjson.dumps(redact_request(surface.read(body()), Strict()).document).decode()
     assert IMAGE in strict
@@ -121,7 +121,9 @@ def test_every_placeholder_comes_back(number: int, data: st.DataObject) -> None:
     name = data.draw(NAMES.filter(lambda name: name not in target and name != "logprobs"))
     told = [hidden, f"to {hidden}", {"format": "x", "data": hidden}, {hidden: [hidden]}]
     target[name] = data.draw(st.sampled_from(told))
-    shown = filter_document(document, CachingVisitor(OutputVisitor(guard, vault, Report("p"))))
+    shown = filter_document(
+        document, CachingVisitor(OutputVisitor(guard, vault, GuardrailReport("p")))
+    )
     text = orjson.dumps(shown).decode()
     assert "ANONYMIZED" not in text
     assert "jane@example.com" in text

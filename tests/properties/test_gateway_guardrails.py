@@ -31,9 +31,9 @@ from tondo.genai_gateway.guardrails.documents import redact_request
 from tondo.genai_gateway.guardrails.layer import GuardrailLayer
 from tondo.genai_gateway.guardrails.personal import personal_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
-from tondo.genai_gateway.guardrails.placeholders import Restorer, Vault
+from tondo.genai_gateway.guardrails.placeholders import PlaceholderRestorer, Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
-from tondo.genai_gateway.guardrails.scanning import Scanner
+from tondo.genai_gateway.guardrails.scanning import StreamScanner
 from tondo.genai_gateway.guardrails.secrets import secrets_detector
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.surfaces.chat import ChatSurface
@@ -87,7 +87,7 @@ def cut_at_random(text: str, chance: random.Random) -> Iterator[str]:
 
 def scanned(pieces: Sequence[str], detectors: Sequence[Detector]) -> str:
     """What a stream of pieces is after detectors."""
-    text = Scanner(detectors, lambda finding, _: f"<{finding.kind}>")
+    text = StreamScanner(detectors, lambda finding, _: f"<{finding.kind}>")
     return "".join(map(text.feed, pieces)) + text.end()
 
 
@@ -138,7 +138,7 @@ def test_restoring_does_not_depend_on_chunks(
     tokens = data.draw(st.lists(st.sampled_from([*names, *words, "ANONYMIZED", "_1", "7"])))
     text = "".join(tokens)
     pieces = cut(text, data.draw(st.lists(st.integers(0, 300), max_size=12)))
-    restorer = Restorer(vault)
+    restorer = PlaceholderRestorer(vault)
     streamed = "".join(map(restorer.feed, pieces)) + restorer.end()
     assert streamed == vault.restore(text)
 
@@ -149,7 +149,7 @@ def test_the_hold_is_no_longer_than_a_placeholder(value: str, size: int) -> None
     vault = Vault()
     name = vault.hide("EMAIL", value)
     text = f"so I write to {name} at once, {name[:-3]} and ANONYMIZED things " * 3
-    restorer, fed, shown = Restorer(vault), 0, 0
+    restorer, fed, shown = PlaceholderRestorer(vault), 0, 0
     for n in range(0, len(text), size):
         fed += len(text[n : n + size])
         shown += len(restorer.feed(text[n : n + size]).replace(value, name))

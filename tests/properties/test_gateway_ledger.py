@@ -15,7 +15,7 @@ from tests.support.genai_gateway.ledger import BUDGET, World
 from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
-from tondo.genai_gateway.money.ledger import Batch, Line, Meter
+from tondo.genai_gateway.money.ledger import Batch, LedgerEntry, Meter
 from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
 
 
@@ -185,7 +185,7 @@ def test_a_replica_cannot_spend_what_it_was_not_given() -> None:
         clock, ledger, (replica,) = open_books()
         budget = Meter("p", "usd", 100)
         await replica.reserve("q", {budget: 40})
-        line = Line("p", "usd", budget.window(clock.now()), 1_000_000)
+        line = LedgerEntry("p", "usd", budget.window(clock.now()), 1_000_000)
         await ledger.report("r0", Batch(7, spent=[line]))
         (balance,) = await ledger.balances()
         return balance.settled, balance.held

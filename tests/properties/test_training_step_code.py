@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.app.projects.service.loading.paths import import_folders, load_model
-from tondo.training.caching.code import code_of
+from tondo.training.caching.code import trace_code
 
 FUNCTIONS = 8
 MODULES = ("models/fraud/model.py", "models/fraud/near.py", "far.py")
@@ -53,7 +53,7 @@ def digest(texts: list[str]) -> str:
         file = Path(folder, MODULES[0])
         prepare = load_model(file).prepare
         assert prepare is not None
-        return code_of(prepare, file, import_folders(file)).digest
+        return trace_code(prepare, file, import_folders(file)).digest
 
 
 @given(CALLS, PLACES, st.integers(0, FUNCTIONS - 1))

@@ -107,7 +107,7 @@ def gateway_routes() -> list[str]:
     from tondo.genai_gateway.http import PREFIX
     from tondo.genai_gateway.surfaces import registry
 
-    routes = [f"POST {PREFIX}{path}" for path in registry._POST]
+    routes = [f"POST {PREFIX}{path}" for path in registry._POST_ENDPOINTS]
     for path in ("/health", "/healthz", "/v1/models", "/v1/models/{model}"):
         try:
             registry.resolve_endpoint("GET", path)

@@ -17,7 +17,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.digest import files_of, tree_digest
 
-_RECORD = "record.json"
+_RECORD_FILE = "record.json"
 MAX_CACHE_BYTES = 10_000_000_000
 
 
@@ -50,8 +50,8 @@ class StepCache:
             return None
         os.utime(entry)
         try:
-            record = orjson.loads((entry / _RECORD).read_bytes())
-            if _digest(entry, record["value"]) != record["digest"]:
+            record = orjson.loads((entry / _RECORD_FILE).read_bytes())
+            if _entry_digest(entry, record["value"]) != record["digest"]:
                 raise DamagedData("its digest has changed")
             return Output(read_value(record["value"], entry / "files", packages), record["digest"])
         except Exception as error:
@@ -69,15 +69,15 @@ class StepCache:
             entry = Path(folder) / key
             (entry / "files").mkdir(parents=True)
             data = ValueWriter(entry / "files").data(value)
-            digest = _digest(entry, data)
+            digest = _entry_digest(entry, data)
             record = {"digest": digest, "value": data, "family": family}
-            (entry / _RECORD).write_bytes(orjson.dumps(record))
+            (entry / _RECORD_FILE).write_bytes(orjson.dumps(record))
             shutil.rmtree(self._folder / key, ignore_errors=True)
             entry.rename(self._folder / key)
-        self._trim()
+        self._evict()
         return digest
 
-    def _trim(self) -> None:
+    def _evict(self) -> None:
         """Evicts the least recently used entries until the cache fits its size limit."""
         used_bytes = 0
         entries = [entry for entry in self._folder.glob("*") if not entry.name.startswith(".")]
@@ -95,10 +95,10 @@ def family_of_output(folder: Path) -> str:
     Returns "" if the entry is corrupt or was written by a release that did not record the family.
     """
     try:
-        return str(orjson.loads((folder / _RECORD).read_bytes()).get("family", ""))
+        return str(orjson.loads((folder / _RECORD_FILE).read_bytes()).get("family", ""))
     except (OSError, orjson.JSONDecodeError):
         return ""
 
 
-def _digest(entry: Path, data: Any) -> str:
+def _entry_digest(entry: Path, data: Any) -> str:
     return hashlib.sha256(canonical([data, tree_digest(entry / "files")])).hexdigest()

@@ -20,9 +20,9 @@ from typing import Any
 from tondo.training.package.digest import files_digest, files_of
 
 ALL = "*"
-_DYNAMIC = frozenset({"__import__", "eval", "exec", "import_module", "run_path"})
-_DOCUMENTED = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-_DEFINES = (*_DOCUMENTED, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)
+_DYNAMIC_CALLS = frozenset({"__import__", "eval", "exec", "import_module", "run_path"})
+_DOCSTRING_NODES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+_BINDING_NODES = (*_DOCSTRING_NODES, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)
 """Statement types that only bind names. Others, such as loops, may have side effects."""
 
 
@@ -34,17 +34,17 @@ class Code:
     names: frozenset[str] = frozenset()
 
 
-def code_of(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> Code:
+def trace_code(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> Code:
     """Returns the code reachable from a step of the model defined in ``file``.
 
     ``folders`` are the project's import roots.
     """
     tracer = _CodeTracer(folders)
-    tracer.follow(*_definition(function, file.resolve()))
+    tracer.follow(*_locate_definition(function, file.resolve()))
     return tracer.code()
 
 
-def _definition(function: Callable[..., Any], file: Path) -> tuple[Path, str]:
+def _locate_definition(function: Callable[..., Any], file: Path) -> tuple[Path, str]:
     """Returns the file and top-level name at which to start tracing a callable.
 
     For anything but a plain function (a closure or lambda, for example), the whole model file is
@@ -68,7 +68,7 @@ class _Statement:
         self.reads = {n.id for n in nodes if isinstance(n, ast.Name)}
         self.names = self.reads | {n.attr for n in nodes if isinstance(n, ast.Attribute)}
         self.binds = set(_bound_names(node))
-        self.acts = not self.binds or not isinstance(node, _DEFINES)
+        self.acts = not self.binds or not isinstance(node, _BINDING_NODES)
 
     def affects(self, needed: set[str]) -> bool:
         """Whether the statement defines or may mutate one of the ``needed`` names."""
@@ -78,7 +78,7 @@ class _Statement:
 
 def _bound_names(node: ast.AST) -> Iterator[str]:
     """Yields the module-level names that a statement binds."""
-    if isinstance(node, _DOCUMENTED):
+    if isinstance(node, _DOCSTRING_NODES):
         yield node.name
         for inner in ast.walk(node):
             yield from inner.names if isinstance(inner, ast.Global) else ()
@@ -102,7 +102,7 @@ class _Module:
     @cached_property
     def statements(self) -> list[_Statement]:
         tree = ast.parse(self.path.read_bytes())
-        for node in [tree, *(n for n in ast.walk(tree) if isinstance(n, _DOCUMENTED))]:
+        for node in [tree, *(n for n in ast.walk(tree) if isinstance(n, _DOCSTRING_NODES))]:
             if ast.get_docstring(node, clean=False) is not None:
                 del node.body[0]
         return [_Statement(node) for node in tree.body]
@@ -136,7 +136,7 @@ class _CodeTracer:
                 imported = [
                     pair for node in statement.imports for pair in self._resolve_import(path, node)
                 ]
-                if statement.names & _DYNAMIC:
+                if statement.names & _DYNAMIC_CALLS:
                     files = (file for folder in self._folders for file in folder.rglob("*.py"))
                     imported += [(file.resolve(), ALL) for file in files]
                 for file, name in imported:
@@ -146,7 +146,7 @@ class _CodeTracer:
         """Returns the digest and names of all code traced so far."""
         digest, names = hashlib.sha256(), set()
         for path, module in sorted(self._modules.items()):
-            digest.update(f"{self._name(path)}\n".encode())
+            digest.update(f"{self._relative_path(path)}\n".encode())
             for _, statement in sorted(module.used.items()):
                 digest.update(f"{statement.text}\n".encode())
                 names |= statement.names
@@ -155,7 +155,7 @@ class _CodeTracer:
                 digest.update(files_digest(path.parent, data_files).encode())
         return Code(digest.hexdigest(), frozenset(names))
 
-    def _name(self, path: Path) -> str:
+    def _relative_path(self, path: Path) -> str:
         """Returns the project-relative path, so that moving a project preserves its digest."""
         relative_paths = (
             path.relative_to(f).as_posix() for f in self._folders if path.is_relative_to(f)
@@ -167,15 +167,15 @@ class _CodeTracer:
     ) -> Iterator[tuple[Path, str]]:
         if isinstance(node, ast.Import):
             for alias in node.names:
-                yield from ((file, ALL) for file in self._files(self._folders, alias.name))
+                yield from ((file, ALL) for file in self._module_files(self._folders, alias.name))
             return
         roots = [path.parents[node.level - 1]] if node.level else self._folders
         for alias in node.names:
-            yield from ((file, alias.name) for file in self._files(roots, node.module or ""))
+            yield from ((file, alias.name) for file in self._module_files(roots, node.module or ""))
             submodule = ".".join(filter(None, (node.module, alias.name)))
-            yield from ((file, ALL) for file in self._files(roots, submodule))
+            yield from ((file, ALL) for file in self._module_files(roots, submodule))
 
-    def _files(self, folders: Iterable[Path], module: str) -> Iterator[Path]:
+    def _module_files(self, folders: Iterable[Path], module: str) -> Iterator[Path]:
         """Yields the source files that a module name resolves to in ``folders``."""
         for folder in folders:
             path = folder.joinpath(*module.split(".")) if module else folder

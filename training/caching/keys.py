@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features.definitions.serial import canonical, to_data
-from tondo.training.caching.code import Code, code_of
+from tondo.training.caching.code import Code, trace_code
 from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
@@ -54,7 +54,7 @@ class Project:
     def code(self, model: CanvasModel, step: str) -> Code:
         """Traces the code of a custom step. Returns an empty result for a default step."""
         function = getattr(model, step, None)
-        return Code() if function is None else code_of(function, self.file, self.folders)
+        return Code() if function is None else trace_code(function, self.file, self.folders)
 
 
 def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
@@ -67,7 +67,7 @@ def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> Can
         return model
     ignored_fields = [*_METADATA_FIELDS, *(_TRAINING_FIELDS if step == "prepare" else ())]
     changes = {
-        field.name: _default(field) for field in fields(model) if field.name in ignored_fields
+        field.name: _field_default(field) for field in fields(model) if field.name in ignored_fields
     }
     if step == "prepare" and "parameters" not in names:
         parameters = model.parameters
@@ -77,7 +77,7 @@ def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> Can
     return replace(model, **{k: v for k, v in changes.items() if k not in names})
 
 
-def key_of(step: str, code: Code, model: CanvasModel, inputs: Sequence[str]) -> str:
+def step_cache_key(step: str, code: Code, model: CanvasModel, inputs: Sequence[str]) -> str:
     """Returns a step's cache key, given the digests of its ``inputs``.
 
     Raises BadInput if the model cannot be serialized.
@@ -99,7 +99,9 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
 
 def digest_of(*parts: Any) -> str:
     """Hashes ``parts`` together with the Python environment and Tondo's source code."""
-    return hashlib.sha256(canonical([*parts, _environment(), _release_digest()])).hexdigest()
+    return hashlib.sha256(
+        canonical([*parts, _environment_fingerprint(), _release_digest()])
+    ).hexdigest()
 
 
 def frame_digest(frame: TrainingFrame) -> str:
@@ -109,12 +111,12 @@ def frame_digest(frame: TrainingFrame) -> str:
     return hashlib.sha256(canonical([files, to_data(frame.plan)])).hexdigest()
 
 
-def _default(field: Any) -> Any:
+def _field_default(field: Any) -> Any:
     return field.default_factory() if field.default is MISSING else field.default
 
 
 @lru_cache(maxsize=1)
-def _environment() -> list[str]:
+def _environment_fingerprint() -> list[str]:
     """Returns the Python version, CPU architecture and installed package versions."""
     folders = [Path(folder) for folder in sys.path if Path(folder).is_dir()]
     distributions = {info.name for folder in folders for info in folder.glob("*.dist-info")}

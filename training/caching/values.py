@@ -57,9 +57,9 @@ class ValueWriter:
             return {"time": micros(value)}
         if isinstance(value, Path):
             return {"path": str(value.absolute())}
-        return self._object(value)
+        return self._serialize_object(value)
 
-    def _object(self, value: Any) -> Any:
+    def _serialize_object(self, value: Any) -> Any:
         definition = to_data(value)
         if definition is not value:
             return {"definition": definition}

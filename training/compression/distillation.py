@@ -61,7 +61,7 @@ def _distill(
     from tondo.training.trainers.xgboost import LocalTrainer
 
     train, validate = (
-        replace(split, label=_scores(teacher, split.table), group=None)
+        replace(split, label=_teacher_scores(teacher, split.table), group=None)
         for split in (dataset.train, dataset.validate)
     )
     if served is not None:
@@ -73,7 +73,7 @@ def _distill(
     return steps.fit(replace(context, model=model, trainer=LocalTrainer()), student_dataset)
 
 
-def _scores(teacher: Package, rows: pa.Table) -> Floats:
+def _teacher_scores(teacher: Package, rows: pa.Table) -> Floats:
     return teacher.open_runtime().predict(teacher.prepare_table(rows))
 
 
@@ -85,5 +85,5 @@ def _add_served_rows(train: Split, dataset: Dataset, teacher: Package, served: p
     return replace(
         train,
         matrix=np.concatenate([train.matrix, matrix[is_new]]),
-        label=np.concatenate([train.label, _scores(teacher, served)[is_new]]),
+        label=np.concatenate([train.label, _teacher_scores(teacher, served)[is_new]]),
     )

@@ -110,7 +110,7 @@ def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Var
             model=model,
             columns=len(package.manifest.columns),
             value=value,
-            loss=_loss(model.metric, values[0], value),
+            loss=_metric_degradation(model.metric, values[0], value),
             profile={key: min(profile[key] for profile in profiles) for key in profiles[0]},
         )
         for (name, (model, package)), value, profiles in zip(
@@ -130,7 +130,10 @@ def _prune(
         count = (safe_count + unsafe_count) // 2
         candidate = replace(model, without=(*model.without, *names[:count]))
         variant = _build_variant(context, candidate, f"without {count} columns")
-        if _loss(model.metric, baseline, _primary_metric(variant[1], validate)) <= max_loss:
+        if (
+            _metric_degradation(model.metric, baseline, _primary_metric(variant[1], validate))
+            <= max_loss
+        ):
             safe_count, best = count, variant
         else:
             unsafe_count = count
@@ -191,5 +194,5 @@ def _primary_metric(package: Package, split: Split) -> float:
     return value
 
 
-def _loss(metric: str, before: float, after: float) -> float:
+def _metric_degradation(metric: str, before: float, after: float) -> float:
     return before - after if metric in HIGHER_IS_BETTER else after - before

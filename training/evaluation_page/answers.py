@@ -15,7 +15,7 @@ from tondo.training.scores import BINS, calibration
 
 OTHERS = "all others"
 _MAX_CLASSES = 12
-_BARS = 31
+_HISTOGRAM_BINS = 31
 _TOP_RANKS = 10
 
 
@@ -28,7 +28,7 @@ def output_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     return build_sections(rows.take(valid_rows), answer) if valid_rows.size else {}
 
 
-def _probability(rows: Outcomes, answer: Answer) -> AnswerSections:
+def _probability_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     bins = calibration(rows.label, rows.score)
     data: AnswerSections = {"calibration": [[b.promised, b.observed, b.rows] for b in bins]}
     if 0 < rows.label.sum() < len(rows.label):
@@ -36,7 +36,7 @@ def _probability(rows: Outcomes, answer: Answer) -> AnswerSections:
     return data
 
 
-def _classes(rows: Outcomes, answer: Answer) -> AnswerSections:
+def _multiclass_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Builds the confusion matrix, merging the rarest classes if there are too many."""
     actual, predicted = rows.label.astype(int), rows.parts.argmax(axis=1)
     count = np.bincount(actual[actual >= 0], minlength=len(answer.names))
@@ -51,18 +51,20 @@ def _classes(rows: Outcomes, answer: Answer) -> AnswerSections:
     return {"confusion": {"names": names, "rows": matrix.tolist()}}
 
 
-def _values(rows: Outcomes, answer: Answer) -> AnswerSections:
+def _regression_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     label = rows.label.reshape(len(rows.label), -1)
     names = answer.names or ("",)
-    return {"errors": [_errors(n, label[:, k], rows.parts[:, k]) for k, n in enumerate(names)]}
+    return {
+        "errors": [_summarize_errors(n, label[:, k], rows.parts[:, k]) for k, n in enumerate(names)]
+    }
 
 
-def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
+def _summarize_errors(name: str, label: Floats, score: Floats) -> TargetErrors:
     """Returns the means by prediction decile, and an error histogram without outliers."""
     groups = [g for g in np.array_split(np.argsort(score, kind="stable"), BINS) if g.size]
     error = score - label
     low, high = np.quantile(error, [0.01, 0.99])
-    counts, edges = np.histogram(error, _BARS, (low, high) if high > low else None)
+    counts, edges = np.histogram(error, _HISTOGRAM_BINS, (low, high) if high > low else None)
     return {
         "name": name,
         "groups": [[float(score[g].mean()), float(label[g].mean()), len(g)] for g in groups],
@@ -72,7 +74,7 @@ def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
     }
 
 
-def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
+def _quantile_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the fraction of labels below each quantile, and between the outermost two."""
     expected, order = levels(answer), np.argsort(levels(answer))
     coverage = (rows.label[:, None] <= rows.parts).mean(axis=0)
@@ -88,7 +90,7 @@ def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
     return data
 
 
-def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
+def _ranking_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the mean label at each top rank, for the model's order and the ideal order."""
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
     return {
@@ -115,10 +117,10 @@ def _mean_by_rank(group: Ints, key: Floats, label: Floats) -> list[float]:
 
 
 _SECTION_BUILDERS: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = {
-    "probability": _probability,
-    "classes": _classes,
-    "value": _values,
-    "values": _values,
-    "quantiles": _quantiles,
-    "ranking": _ranking,
+    "probability": _probability_sections,
+    "classes": _multiclass_sections,
+    "value": _regression_sections,
+    "values": _regression_sections,
+    "quantiles": _quantile_sections,
+    "ranking": _ranking_sections,
 }

@@ -34,11 +34,11 @@ def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
     if "points" in numbers:
         yield from _roc_and_pr_charts(numbers["points"])
     if "calibration" in numbers:
-        yield _calibration(numbers["calibration"])
+        yield _calibration_chart(numbers["calibration"])
     for errors in numbers.get("errors", ()):
-        yield from _errors(errors)
+        yield from _error_charts(errors)
     if "coverage" in numbers:
-        yield _coverage(numbers["coverage"])
+        yield _coverage_chart(numbers["coverage"])
     if "places" in numbers:
         yield _rank_chart(numbers["places"])
 
@@ -83,7 +83,7 @@ def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
     )
 
 
-def _calibration(bins: list[list[float]]) -> Chart:
+def _calibration_chart(bins: list[list[float]]) -> Chart:
     points = [(predicted, observed) for predicted, observed, _ in bins]
     axis = fit_axis("", [0.0, *(value for point in points for value in point)], is_share=True)
     return Chart(
@@ -98,7 +98,7 @@ def _calibration(bins: list[list[float]]) -> Chart:
     )
 
 
-def _errors(errors: TargetErrors) -> Iterator[Chart]:
+def _error_charts(errors: TargetErrors) -> Iterator[Chart]:
     suffix = f" of {errors['name']}" if errors["name"] else ""
     points = [(predicted, actual) for predicted, actual, _ in errors["groups"]]
     axis = fit_axis("", [value for point in points for value in point])
@@ -126,7 +126,7 @@ def _errors(errors: TargetErrors) -> Iterator[Chart]:
     )
 
 
-def _coverage(levels: list[list[float]]) -> Chart:
+def _coverage_chart(levels: list[list[float]]) -> Chart:
     return Chart(
         "Coverage",
         Axis("expected fraction below the quantile", is_share=True),

@@ -26,7 +26,7 @@ from tondo.training.trainers.port import FittedModel
 
 FORMAT = 1
 _SAMPLE_ROWS = 2_000
-_DRAWS = 100
+_BOOTSTRAP_SAMPLES = 100
 _MAX_ROWS, _MIN_ROWS, _MAX_CELLS = 5_000, 500, 50_000
 """Size limits for each bootstrap sample. The interval is then scaled to the full row count."""
 _Z_95 = 1.96
@@ -41,12 +41,12 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
     scored = {k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()}
     return {
         "rows": {k: len(split.label) for k, split in splits.items()},
-        "periods": {k: _period(split, model.spine.time) for k, split in splits.items()},
+        "periods": {k: _date_range(split, model.spine.time) for k, split in splits.items()},
         "margins": {
             k: margins(rows, answer, of=len(splits[k].label))
             for k, rows in (scored | {"test": test}).items()
         },
-        "segments": _segments(model, dataset, test),
+        "segments": _measure_segments(model, dataset, test),
         "features": feature_importances(
             package, runtime, splits["test"].matrix, test, model.metric
         ),
@@ -91,7 +91,7 @@ def _sample_split(split: Split) -> Split:
     return Split(split.table, split.matrix[::step], split.label[::step])
 
 
-def _period(split: Split, time_column: str) -> list[str | None]:
+def _date_range(split: Split, time_column: str) -> list[str | None]:
     """Returns a split's first and last dates."""
     if time_column not in split.table.column_names:
         return [None, None]
@@ -102,7 +102,9 @@ def _period(split: Split, time_column: str) -> list[str | None]:
     ]
 
 
-def _segments(model: CanvasModel, dataset: Dataset, test: Outcomes) -> dict[str, SegmentSize]:
+def _measure_segments(
+    model: CanvasModel, dataset: Dataset, test: Outcomes
+) -> dict[str, SegmentSize]:
     """Returns each segment's row count, and the margin of error of its primary metric."""
     segments: dict[str, SegmentSize] = {}
     for column in model.segments:
@@ -124,7 +126,7 @@ def margins(
     draw, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= len(rows.label) / (of or len(rows.label))
     formulas = {k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics}
-    samples = [draw() for _ in range(_DRAWS)] if formulas else []
+    samples = [draw() for _ in range(_BOOTSTRAP_SAMPLES)] if formulas else []
     widths: dict[str, float | None] = {}
     for name, formula in formulas.items():
         values = [formula(sample, answer) for sample in samples]
@@ -145,7 +147,9 @@ def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[f
     (draw_a, fraction), (draw_b, _) = (
         _row_sampler(each, np.random.default_rng(0)) for each in (a, b)
     )
-    pairs = [(formula(draw_a(), answer), formula(draw_b(), answer)) for _ in range(_DRAWS)]
+    pairs = [
+        (formula(draw_a(), answer), formula(draw_b(), answer)) for _ in range(_BOOTSTRAP_SAMPLES)
+    ]
     deltas = [
         value_b - value_a
         for value_a, value_b in pairs

@@ -93,7 +93,7 @@ def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
 def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     if model.spine.time == ARRIVED:
         return
-    train, test = (_span(split, model.spine.time) for split in (dataset.train, dataset.test))
+    train, test = (_time_range(split, model.spine.time) for split in (dataset.train, dataset.test))
     if train is not None and test is not None and train[1] >= test[0]:
         yield (
             "The times of training and test rows overlap. The model will perform worse on "
@@ -101,7 +101,7 @@ def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
         )
 
 
-def _span(split: Split, time: str) -> tuple[int, int] | None:
+def _time_range(split: Split, time: str) -> tuple[int, int] | None:
     if time not in split.table.column_names:
         return None
     ends = pc.min_max(split.table.column(time).cast(pa.timestamp("us", tz="UTC"), safe=False))

@@ -23,7 +23,7 @@ from tondo.training.evaluation_page.thresholds import (
 from tondo.training.gallery import ModelVersion
 from tondo.training.splits import ENDS
 
-_PARTS = {"class": "Class", "target": "Value", "quantile": "Quantile"}
+_OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 
 def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
@@ -46,7 +46,7 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
         "costs": costs,
         "thresholds": threshold_table(points, costs) if points else [],
         "ratios": best_thresholds_by_ratio(points) if points else [],
-        "segments": _segments(numbers),
+        "segments": _segment_rows(numbers),
         "about": _lineage_fields(numbers, version),
         "imported": version.lineage.parameters.get(IMPORTED, ""),
         "learned_until": version.lineage.parameters.get(UNTIL, ""),
@@ -64,8 +64,8 @@ def template(path: Path) -> jinja2.Template:
         loader=loader, autoescape=True, trim_blocks=True, lstrip_blocks=True
     )
     environment.filters.update(
-        short=_format_number, rough=_format_rounded, percent=_percent, threshold=_threshold,
-        count=_count, of=_bar_length,
+        short=_format_number, rough=_format_rounded, percent=_format_percent,
+        threshold=_format_threshold, count=_format_count, of=_bar_length,
         sentence=_add_period,
     )  # fmt: skip
     return environment.get_template(path.name)
@@ -91,14 +91,14 @@ def _per_output_context(numbers: PageNumbers) -> dict[str, object]:
     title = ""
     for name, _, segment, value in numbers["metrics"]:
         kind, _, part = segment.partition("=")
-        if kind in _PARTS and segment not in numbers["segments"]:
-            title = _PARTS[kind]
+        if kind in _OUTPUT_TITLES and segment not in numbers["segments"]:
+            title = _OUTPUT_TITLES[kind]
             parts.setdefault(part, {})[name] = value
     metrics = list(dict.fromkeys(name for row in parts.values() for name in row))
     return {"parts": parts, "part_title": title, "part_metrics": metrics}
 
 
-def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
+def _segment_rows(numbers: PageNumbers) -> list[dict[str, object]]:
     """Returns one table row per test segment, with its size and metrics."""
     segments = {name: {"name": name, **size} for name, size in numbers["segments"].items()}
     for name, _, segment, value in numbers["metrics"]:
@@ -165,17 +165,17 @@ def _format_rounded(value: float | None) -> str:
     return f"{float(f'{round(value, 4):.3g}') + 0.0:,.10g}"
 
 
-def _percent(value: float | None) -> str:
+def _format_percent(value: float | None) -> str:
     if value is None:
         return "–"
     return f"{value * 100:.{0 if value >= 0.1 or value == 0 else 1}f}%"
 
 
-def _threshold(value: float | None) -> str:
+def _format_threshold(value: float | None) -> str:
     return "never" if value is None else f"{value * 100:.3g}%"
 
 
-def _count(number: int, noun: str) -> str:
+def _format_count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 

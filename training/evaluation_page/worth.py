@@ -115,7 +115,7 @@ def _tree_importances(
     values = contributions(package, runtime, sample).values
     shap = np.abs(values).mean(axis=(0, 1))
     directions = [
-        _direction(sample[:, span], values[:, 0, k])
+        _effect_direction(sample[:, span], values[:, 0, k])
         if values.shape[1] == 1 and column.length is None and column.categories is None
         else ""
         for k, (span, column) in enumerate(zip(columns, package.manifest.columns, strict=True))
@@ -123,7 +123,7 @@ def _tree_importances(
     return [float(tree_gains[span].sum()) for span in columns], shap.tolist(), directions
 
 
-def _direction(values: Matrix, effects: Floats) -> str:
+def _effect_direction(values: Matrix, effects: Floats) -> str:
     column = values[:, 0].astype(np.float64)
     is_present = ~np.isnan(column)
     if not is_present.any() or np.ptp(column[is_present]) == 0 or np.ptp(effects[is_present]) == 0:

@@ -42,7 +42,7 @@ def next_entry(
 ) -> AuditEntry:
     """Creates the audit entry that follows ``last``."""
     position, previous = (last.position + 1, last.hash) if last else (1, GENESIS)
-    digest = _hash(previous, position, at, actor, action, subject, data)
+    digest = _hash_entry(previous, position, at, actor, action, subject, data)
     return AuditEntry(position, at, actor, action, subject, data, previous, digest)
 
 
@@ -51,7 +51,7 @@ def verify_chain(entries: Iterable[AuditEntry]) -> int:
     position, previous = 0, GENESIS
     for e in entries:
         position += 1
-        digest = _hash(previous, position, e.at, e.actor, e.action, e.subject, e.data)
+        digest = _hash_entry(previous, position, e.at, e.actor, e.action, e.subject, e.data)
         if (e.position, e.previous, e.hash) != (position, previous, digest):
             raise DamagedData(
                 f"the audit log was changed at entry {position}",
@@ -61,7 +61,7 @@ def verify_chain(entries: Iterable[AuditEntry]) -> int:
     return position
 
 
-def _hash(previous: str, *parts: Any) -> str:
+def _hash_entry(previous: str, *parts: Any) -> str:
     content = orjson.dumps([previous, *parts], option=orjson.OPT_SORT_KEYS)
     return hashlib.sha256(content).hexdigest()
 

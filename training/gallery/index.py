@@ -19,12 +19,12 @@ from tondo.training.gallery.search import (
 
 _FEW = 1_000
 """Below this many matches, a query sorts them instead of scanning the index in order."""
-_ID = "SELECT id FROM entries WHERE family = $1 AND version = $2"
+_SELECT_ID = "SELECT id FROM entries WHERE family = $1 AND version = $2"
 
 
 def upsert(db: Connection, version: ModelVersion, aliases: Iterable[str]) -> None:
     """Indexes a version, replacing any existing index entries."""
-    row = db.execute(_ID, (version.family, version.version)).fetchone()
+    row = db.execute(_SELECT_ID, (version.family, version.version)).fetchone()
     if row is None:
         add(db, [version], aliases)
         return
@@ -65,7 +65,7 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
     )
     keys = ["s.id"] if is_creation_order else ["s.value", "s.id"]
     params = Parameters()
-    source, predicates = _candidates(db, search, is_creation_order, params)
+    source, predicates = _choose_source(db, search, is_creation_order, params)
     predicates += [_condition_sql(each, search, params) for each in search.conditions]
     predicates += [_pagination_sql(db, search, keys, params)] if search.after else []
     where = " AND ".join(["e.id = s.id", *predicates])
@@ -78,11 +78,13 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
     return db.execute(query, params.values).fetchall()
 
 
-def _candidates(
+def _choose_source(
     db: Connection, search: Search, is_creation_order: bool, params: Parameters
 ) -> tuple[str, list[str]]:
     """Returns the most selective SQL source ``s`` that contains all matches, and its filters."""
-    sizes = [(_count(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)]
+    sizes = [
+        (_count_matches(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)
+    ]
     count, is_range, best = min(sizes, default=(_FEW, True, 0))
     if is_creation_order and not is_range:
         return "facts s", [_comparison_sql(search.conditions[best], params, "s.")]
@@ -105,7 +107,7 @@ def names(db: Connection) -> list[str]:
     return [name for (name,) in db.execute(query)]
 
 
-def _count(db: Connection, condition: Condition) -> int:
+def _count_matches(db: Connection, condition: Condition) -> int:
     """Counts a condition's matches, up to a limit. Unindexed operators return the limit."""
     if condition.sign in ("!=", "~"):
         return _FEW
@@ -145,7 +147,7 @@ def _comparison_sql(condition: Condition, params: Parameters, of: str = "") -> s
 
 def _pagination_sql(db: Connection, search: Search, keys: list[str], params: Parameters) -> str:
     """Returns the SQL predicate for the rows that follow the previous page."""
-    query = f"SELECT {', '.join(keys)} FROM facts s WHERE id = ({_ID}) AND name = $3"
+    query = f"SELECT {', '.join(keys)} FROM facts s WHERE id = ({_SELECT_ID}) AND name = $3"
     last = db.execute(query, (*(search.after or ()), search.sort)).fetchone()
     if last is None:
         raise invalid_cursor_error(search)

@@ -183,15 +183,15 @@ def read_reference(text: str) -> tuple[str, int | str | None]:
 
 def to_data(record: ModelVersion | AliasMove) -> dict[str, Any]:
     """Serializes a version or alias move for ``from_data`` or ``move_from_data``."""
-    data = _fields(record)
+    data = _shallow_dict(record)
     if isinstance(record, ModelVersion):
-        data["metrics"] = [_fields(metric) for metric in record.metrics]
+        data["metrics"] = [_shallow_dict(metric) for metric in record.metrics]
         parents = list(record.lineage.parents)
-        data["lineage"] = {**_fields(record.lineage), "parents": parents}
+        data["lineage"] = {**_shallow_dict(record.lineage), "parents": parents}
     return data
 
 
-def _fields(record: ModelVersion | AliasMove | Lineage | Metric) -> dict[str, Any]:
+def _shallow_dict(record: ModelVersion | AliasMove | Lineage | Metric) -> dict[str, Any]:
     """Returns a shallow dict of fields; the deep copies in ``asdict`` take milliseconds."""
     return {name: getattr(record, name) for name in record.__slots__}
 

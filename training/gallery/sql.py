@@ -189,13 +189,13 @@ class SqlGallery(Gallery, Audit):
         params = Parameters()
         where = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
         rows = self._db.execute(f"{_VERSIONS} WHERE {where} AND run != ''", params.values)
-        return {(v.family, v.lineage.run_id): v for v in map(_version, rows)}
+        return {(v.family, v.lineage.run_id): v for v in map(_version_from_row, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
         with self._reading():
             number = reference
             if isinstance(reference, str):
-                number = self._alias(family, reference) or 0
+                number = self._resolve_alias(family, reference) or 0
             versions = self._read([(family, number)])
             if not versions:
                 raise self._not_found_error(family, reference)
@@ -206,13 +206,13 @@ class SqlGallery(Gallery, Audit):
         rows = (
             self._db.execute(f"{_VERSIONS} {_WHERE_VERSION}", name).fetchone() for name in names
         )
-        return tuple(_version(row) for row in rows if row is not None)
+        return tuple(_version_from_row(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
         where, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
         with self._reading():
             rows = self._db.execute(f"{_VERSIONS} {where} ORDER BY family, version", values)
-            return tuple(map(_version, rows))
+            return tuple(map(_version_from_row, rows))
 
     def families(self) -> tuple[str, ...]:
         with self._reading():
@@ -287,7 +287,7 @@ class SqlGallery(Gallery, Audit):
         with self._transaction():
             if to is not None:
                 check_whole(self.get(family, to))
-            current = self._alias(family, alias)
+            current = self._resolve_alias(family, alias)
             if current != expect:
                 raise Conflict(
                     f"expected {alias} of {family} to be {_format_version(expect)}, "
@@ -312,7 +312,7 @@ class SqlGallery(Gallery, Audit):
         query = f"{_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
         with self._reading():
             rows = self._db.execute(query, (after, NO_LIMIT if limit is None else limit))
-            return tuple(_entry(row) for row in rows)
+            return tuple(_entry_from_row(row) for row in rows)
 
     def position(self) -> int:
         with self._reading():
@@ -367,7 +367,7 @@ class SqlGallery(Gallery, Audit):
     def _record(self, *changes: _AuditChange) -> None:
         """Appends changes to the audit log."""
         row = self._db.execute(f"{_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
-        last, rows = _entry(row) if row else None, []
+        last, rows = _entry_from_row(row) if row else None, []
         for c in changes:
             e = last = next_entry(
                 last, at=c.at, actor=c.actor, action=c.action, subject=c.subject, data=c.data
@@ -377,7 +377,7 @@ class SqlGallery(Gallery, Audit):
             rows.append((*entry, e.previous, e.hash))
         self._db.executemany("INSERT INTO audit VALUES ($1, $2, $3, $4, $5, $6, $7, $8)", rows)
 
-    def _alias(self, family: str, alias: str) -> int | None:
+    def _resolve_alias(self, family: str, alias: str) -> int | None:
         query = "SELECT version FROM aliases WHERE family = $1 AND alias = $2"
         row = self._db.execute(query, (family, alias)).fetchone()
         return int(row[0]) if row else None
@@ -472,7 +472,7 @@ def fill_index(db: Connection) -> None:
     for family, alias, version in db.execute("SELECT family, alias, version FROM aliases"):
         aliases.setdefault((family, version), []).append(alias)
     rows = db.execute(f"{_VERSIONS} ORDER BY created_at, family, version").fetchall()
-    for version in map(_version, rows):
+    for version in map(_version_from_row, rows):
         index.upsert(db, version, aliases.get((version.family, version.version), ()))
 
 
@@ -491,12 +491,12 @@ def _format_version(version: int | None) -> str:
     return "unset" if version is None else f"version {version}"
 
 
-def _version(row: tuple[bytes, str, int | None]) -> ModelVersion:
+def _version_from_row(row: tuple[bytes, str, int | None]) -> ModelVersion:
     content, labels, pruned_at = row
     mutable_fields = {"labels": orjson.loads(labels), "pruned_at": pruned_at}
     return from_data({**orjson.loads(content), **mutable_fields})
 
 
-def _entry(row: tuple[Any, ...]) -> AuditEntry:
+def _entry_from_row(row: tuple[Any, ...]) -> AuditEntry:
     position, at, actor, action, subject, data, previous, digest = row
     return AuditEntry(position, at, actor, action, subject, orjson.loads(data), previous, digest)

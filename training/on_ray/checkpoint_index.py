@@ -38,9 +38,9 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
 
         If neither file is valid, the index is deleted and training restarts from scratch.
         """
-        if index := self._read_complete(self._index):
+        if index := self._read_if_valid(self._index):
             self._write(self._backup, index)
-        elif backup := self._read_complete(self._backup):
+        elif backup := self._read_if_valid(self._backup):
             self._write(self._index, backup)
         elif self._files.get_file_info(self._index).is_file:
             _log.warning("%s is damaged, so training restarts from round 0", self._index)
@@ -50,7 +50,7 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
         with new_file(self._files, path) as stream:
             stream.write(content)
 
-    def _read_complete(self, path: str) -> bytes | None:
+    def _read_if_valid(self, path: str) -> bytes | None:
         try:
             with self._files.open_input_stream(path) as stream:
                 content: bytes = stream.read()

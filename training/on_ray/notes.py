@@ -12,11 +12,11 @@ import orjson
 from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.system.ray_internals import SharedValues
 
-_SHARED = SharedValues(b"tondo-training")
+_SHARED_VALUES = SharedValues(b"tondo-training")
 _SUFFIX = ".json"
 
 
-class Notes(Protocol):
+class WorkerStore(Protocol):
     """A strongly consistent key-value store shared by a training run's workers."""
 
     def read(self, name: str) -> Any:
@@ -37,7 +37,7 @@ class Notes(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class FileNotes(Notes):
+class FileWorkerStore(WorkerStore):
     """A key-value store backed by JSON files in a shared folder."""
 
     folder: Path
@@ -62,24 +62,24 @@ class FileNotes(Notes):
 
 
 @dataclass(frozen=True, slots=True)
-class RayNotes(Notes):
+class RayWorkerStore(WorkerStore):
     """A Ray-backed key-value store for nodes without a shared disk, namespaced by ``run``."""
 
     run: str
 
     def read(self, name: str) -> Any:
-        content = _SHARED.get(self._key(name))
+        content = _SHARED_VALUES.get(self._key(name))
         return None if content is None else orjson.loads(content)
 
     def write(self, name: str, data: object) -> None:
-        _SHARED.put(self._key(name), orjson.dumps(data))
+        _SHARED_VALUES.put(self._key(name), orjson.dumps(data))
 
     def remove(self, name: str) -> None:
-        _SHARED.remove(self._key(name))
+        _SHARED_VALUES.remove(self._key(name))
 
     def names(self) -> list[str]:
         prefix = self._key("")
-        return [name.removeprefix(prefix) for name in _SHARED.names(prefix)]
+        return [name.removeprefix(prefix) for name in _SHARED_VALUES.names(prefix)]
 
     def _key(self, name: str) -> str:
         return f"{self.run}/{name}"
@@ -94,7 +94,7 @@ class PreemptionNotice:
     visible to all workers by the end of the next.
     """
 
-    notes: Notes
+    notes: WorkerStore
     name: str
     workers: int
     is_given: Callable[[], bool]

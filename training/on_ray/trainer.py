@@ -28,7 +28,12 @@ from tondo.features.system.storage import copy_all
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
-from tondo.training.on_ray.notes import FileNotes, Notes, PreemptionNotice, RayNotes
+from tondo.training.on_ray.notes import (
+    FileWorkerStore,
+    PreemptionNotice,
+    RayWorkerStore,
+    WorkerStore,
+)
 from tondo.training.on_ray.remote_rows import RemoteRows
 from tondo.training.progress import Progress, Report, silent
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -45,7 +50,7 @@ _POLL_SECONDS = 0.25
 _DRAIN_POLL_SECONDS = 2.0
 _PREEMPTED = threading.Event()
 """Set in a worker whose process or node is about to be terminated."""
-_NO_MEMORY = "low on memory"
+_OOM_MESSAGE = "low on memory"
 _ENVIRONMENT = {
     # A report waits until the controller next polls its workers, by default every 2 s.
     "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.05",
@@ -89,7 +94,7 @@ class RayTrainer(Trainer):
         self._framework = framework
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        start_time, notes = time.perf_counter(), self._notes(job)
+        start_time, notes = time.perf_counter(), self._open_store(job)
         notes.remove(_ERROR)
         job = replace(
             job,
@@ -97,7 +102,7 @@ class RayTrainer(Trainer):
             validate=job.validate.absolute(),
             memory=job.memory or int(self._resources.get("memory", 0)),
         )
-        with _environment(), _forward_progress(notes, report), _record_usage(notes):
+        with _ray_train_environment(), _forward_progress(notes, report), _record_usage(notes):
             result = self._result(job, notes, self._failures)
         if error := notes.read(_ERROR):
             what, hint, transient = error
@@ -112,27 +117,27 @@ class RayTrainer(Trainer):
         fitted = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
         return replace(fitted, from_disk=bool(notes.read(_FROM_DISK)))
 
-    def _notes(self, job: TrainingJob) -> Notes:
+    def _open_store(self, job: TrainingJob) -> WorkerStore:
         if not self._is_shared:
-            return RayNotes(job.name)
+            return RayWorkerStore(job.name)
         folder = Path(self._storage) / job.name
         folder.mkdir(parents=True, exist_ok=True)
-        return FileNotes(folder)
+        return FileWorkerStore(folder)
 
-    def _result(self, job: TrainingJob, notes: Notes, retries: int) -> Any:
+    def _result(self, job: TrainingJob, notes: WorkerStore, retries: int) -> Any:
         try:
-            result = self._trainer(job, notes).fit()
+            result = self._build_trainer(job, notes).fit()
             # Preempted workers return True. Resume the run on new workers.
             return self._result(job, notes, retries) if result.return_value else result
         except TrainingFailedError as error:
-            raise _failure(job, error) from error
+            raise _to_training_error(job, error) from error
         except RayActorError as error:
             # Ray restarts dead workers, but not their controller.
             if not retries:
-                raise _failure(job, error) from error
+                raise _to_training_error(job, error) from error
         return self._result(job, notes, retries - 1)
 
-    def _trainer(self, job: TrainingJob, notes: Notes) -> Any:
+    def _build_trainer(self, job: TrainingJob, notes: WorkerStore) -> Any:
         node_id = ray.get_runtime_context().get_node_id()
         config = {
             "job": job,
@@ -144,7 +149,9 @@ class RayTrainer(Trainer):
         storage, path = file_system(self._storage)
         index = CheckpointIndex(storage, f"{path}/{job.name}")
         index.repair()
-        return lean_trainer(_ray_class(self._workers, self._framework), _install_sigterm_handler)(
+        return lean_trainer(
+            _ray_trainer_class(self._workers, self._framework), _install_sigterm_handler
+        )(
             _train_worker,
             train_loop_config=config,
             scaling_config=ray.train.ScalingConfig(
@@ -165,11 +172,11 @@ class RayTrainer(Trainer):
         )
 
 
-def _failure(job: TrainingJob, error: Exception) -> TrainingError:
+def _to_training_error(job: TrainingJob, error: Exception) -> TrainingError:
     """Converts a Ray failure to a TrainingError without the traceback."""
     failures = getattr(error, "worker_failures", {0: error})
     reason = str(next(iter(failures.values()))).strip()
-    if _NO_MEMORY in reason:
+    if _OOM_MESSAGE in reason:
         return TrainingError(
             f"{job.name}: a worker was killed because its node ran out of memory",
             "Request a larger node with Resources(memory=…), or train on fewer rows.",
@@ -180,7 +187,7 @@ def _failure(job: TrainingJob, error: Exception) -> TrainingError:
     )
 
 
-def _ray_class(workers: int | tuple[int, int], framework: str) -> Any:
+def _ray_trainer_class(workers: int | tuple[int, int], framework: str) -> Any:
     """Returns the Ray trainer class. A single worker skips the slow-loading collective backend."""
     if workers == 1:
         from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
@@ -235,7 +242,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
     sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
     trainer = local_trainer(config["framework"], "cuda" if config["gpus"] else "cpu")
     if config["framework"] == "lightgbm" and world_size > 1:
-        job = _with_network(job)
+        job = _with_network_parameters(job)
     # Workers of an earlier attempt may still be shutting down.
     attempt = ray.get_runtime_context().get_placement_group_id()
     notice = PreemptionNotice(notes, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
@@ -243,7 +250,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
 
     def save(checkpoint: Checkpoint) -> None:
         notes.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
-        _save(checkpoint, job, notes, rank)
+        _report_checkpoint(checkpoint, job, notes, rank)
         if notice.is_over(checkpoint.rounds):
             raise _Preempted
 
@@ -262,7 +269,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
     return False
 
 
-def _with_network(job: TrainingJob) -> TrainingJob:
+def _with_network_parameters(job: TrainingJob) -> TrainingJob:
     """Returns the job with LightGBM's distributed training parameters added."""
     from ray.train.lightgbm import get_network_params
 
@@ -270,7 +277,9 @@ def _with_network(job: TrainingJob) -> TrainingJob:
     return replace(job, parameters={**job.parameters, **network_parameters})
 
 
-def _save(checkpoint: Checkpoint, job: TrainingJob, notes: Notes, rank: int) -> None:
+def _report_checkpoint(
+    checkpoint: Checkpoint, job: TrainingJob, notes: WorkerStore, rank: int
+) -> None:
     """Reports metrics to Ray Train. Rank 0 also uploads the checkpoint."""
     metrics = checkpoint.numbers()
     if rank != 0:
@@ -299,7 +308,7 @@ def _load_checkpoint(checkpoint: Any) -> Checkpoint:
 
 
 @contextmanager
-def _record_usage(notes: Notes) -> Iterator[None]:
+def _record_usage(notes: WorkerStore) -> Iterator[None]:
     """Records the workers' compute time on exit, as of their last checkpoints."""
     try:
         yield
@@ -310,7 +319,7 @@ def _record_usage(notes: Notes) -> Iterator[None]:
 
 
 @contextmanager
-def _forward_progress(notes: Notes, report: Report) -> Iterator[None]:
+def _forward_progress(notes: WorkerStore, report: Report) -> Iterator[None]:
     """Forwards worker progress to ``report`` until the block exits."""
     if report is silent:
         yield
@@ -336,7 +345,7 @@ def _forward_progress(notes: Notes, report: Report) -> Iterator[None]:
 
 
 @contextmanager
-def _environment() -> Iterator[None]:
+def _ray_train_environment() -> Iterator[None]:
     """Sets the environment variables that Ray Train reads when it starts a run."""
     previous = {name: os.environ.get(name) for name in _ENVIRONMENT}
     os.environ.update(_ENVIRONMENT)

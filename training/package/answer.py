@@ -82,7 +82,7 @@ class Answer:
             hint = "Make the model handle missing and extreme values, e.g. by imputing them."
         raise DamagedData(f"the model returned {invalid:.4g}, which is not a probability", hint)
 
-    def why_invalid(self, scores: Floats) -> str:
+    def validation_error(self, scores: Floats) -> str:
         """Returns the reason that scores are not valid probabilities, or "" if they are valid."""
         invalid = self._first_invalid(scores)
         if invalid is not None:
@@ -221,6 +221,6 @@ def columns_of(predictions: Sequence[Any], classes: Sequence[str | None]) -> dic
     return {**columns, PREDICTED_CLASS: pa.array(classes, pa.string())} if classes else columns
 
 
-def answer_of(data: Mapping[str, Any]) -> Answer:
+def parse_answer(data: Mapping[str, Any]) -> Answer:
     """Parses the output description in a manifest."""
     return Answer(data["output"], tuple(data.get("names", ())), data.get("width", 0))

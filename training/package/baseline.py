@@ -77,7 +77,7 @@ class Baseline:
     scores: Mapping[str, Bins]
 
     def data(self) -> dict[str, Any]:
-        """Serializes the baseline to JSON data for ``baseline_of``."""
+        """Serializes the baseline to JSON data for ``parse_baseline``."""
         data = asdict(self)
         scores = data.pop("scores")
         for bins in (*data["features"].values(), *scores.values()):
@@ -86,7 +86,7 @@ class Baseline:
         return {**data, "score": scores[""]} if "" in scores else {**data, "scores": scores}
 
 
-def baseline_of(data: Mapping[str, Any]) -> Baseline:
+def parse_baseline(data: Mapping[str, Any]) -> Baseline:
     """Parses the result of ``Baseline.data``. Raises DamagedData if it is invalid."""
     try:
         features = {name: _parse_bins(bins) for name, bins in data["features"].items()}
@@ -109,13 +109,13 @@ def bins_of(values: npt.ArrayLike) -> Bins:
     """Builds a numeric histogram with range limits and at most ten non-empty bins."""
     array = np.asarray(values, dtype=np.float64)
     present = array[~np.isnan(array)]
-    inliers = _without_outliers(np.sort(present[np.isfinite(present)]))
-    edges = _edges(inliers) if inliers.size else np.empty(0)
+    inliers = _drop_outliers(np.sort(present[np.isfinite(present)]))
+    edges = _compute_edges(inliers) if inliers.size else np.empty(0)
     counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
     bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(present))
     if not inliers.size:
         return bins
-    return replace(bins, limits=_limits(inliers), outside=len(present) - len(inliers))
+    return replace(bins, limits=_compute_limits(inliers), outside=len(present) - len(inliers))
 
 
 def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
@@ -147,7 +147,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
 
 
-def _without_outliers(sorted_values: Floats) -> Floats:
+def _drop_outliers(sorted_values: Floats) -> Floats:
     """Removes extreme outliers, which would widen the range and hide drift."""
     max_outliers = int(_OUTLIERS * len(sorted_values))
     if not max_outliers:
@@ -166,7 +166,7 @@ def _without_outliers(sorted_values: Floats) -> Floats:
     ]
 
 
-def _edges(values: Floats) -> Floats:
+def _compute_edges(values: Floats) -> Floats:
     """Computes bin edges from deciles, redistributing duplicate edges over the other values.
 
     Without this, a skewed column, such as one that is mostly zero, would collapse into a single
@@ -187,7 +187,7 @@ def _edges(values: Floats) -> Floats:
     return np.array(sorted(edges), np.float64)
 
 
-def _limits(sorted_values: Floats) -> Limits:
+def _compute_limits(sorted_values: Floats) -> Limits:
     """Returns the padded value range. The padding does not extend across zero."""
     low, median, high = sorted_values[[0, len(sorted_values) // 2, -1]].tolist()
     rounding = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)

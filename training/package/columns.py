@@ -95,7 +95,7 @@ def matrix_columns(
     """
     train = rows if train is None else train
     expressions = _readable_outputs(plan, train, max_categories) if columns is None else columns
-    matrix = _columns(plan, expressions, rows, train, max_categories)
+    matrix = _build_columns(plan, expressions, rows, train, max_categories)
     if not matrix:
         raise DefinitionError(
             f"service {plan.name!r} has no outputs that can be used as model inputs",
@@ -131,7 +131,7 @@ def token_columns(
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
     """Returns a column for each numeric or boolean output, including lists."""
-    return _columns(plan, _readable_outputs(plan, None), rows, None)
+    return _build_columns(plan, _readable_outputs(plan, None), rows, None)
 
 
 def _readable_outputs(
@@ -177,7 +177,7 @@ def text_readers(columns: Sequence[MatrixColumn]) -> dict[str, ReadTexts]:
     """Returns a function for each tokenized column that converts strings to matrix inputs."""
 
     def reader(column: MatrixColumn) -> ReadTexts:
-        return lambda texts: narrowed(_inputs(column, pa.array(texts, pa.string())))
+        return lambda texts: narrowed(_encode_column(column, pa.array(texts, pa.string())))
 
     return {column.name: reader(column) for column in columns if column.tokenizer}
 
@@ -238,7 +238,7 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
         matrix = np.empty((table.num_rows, width), dtype=np.float32)
         start = 0
         for column, step in zip(columns, steps, strict=True):
-            values = _inputs(column, step(arrays, time).values)
+            values = _encode_column(column, step(arrays, time).values)
             end = start + values.shape[1]
             matrix[:, start:end] = narrowed(values)
             start = end
@@ -249,7 +249,7 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
 
 def matrix_of_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array]) -> Floats:
     """Builds a float64 matrix from precomputed column values."""
-    return np.hstack([_inputs(*pair) for pair in zip(columns, values, strict=True)])
+    return np.hstack([_encode_column(*pair) for pair in zip(columns, values, strict=True)])
 
 
 def _resolve_refs(expr: Expr) -> Expr:
@@ -261,7 +261,7 @@ def _resolve_refs(expr: Expr) -> Expr:
     return expr
 
 
-def _columns(
+def _build_columns(
     plan: ServicePlan,
     columns: Mapping[str, Expr],
     rows: pa.Table | None,
@@ -272,7 +272,7 @@ def _columns(
     for name, declared in columns.items():
         expr = convert_output_units(plan, _resolve_refs(declared))
         dtype = _validate_column(name, expr, schema, plan.name)
-        length = _length(plan, expr.names()[0], rows) if dtype in LISTS else None
+        length = _max_list_length(plan, expr.names()[0], rows) if dtype in LISTS else None
         categories = None
         if dtype == TEXT:
             texts = None if train is None else compute_column(expr, schema, train)
@@ -297,7 +297,7 @@ def frequent_texts(values: pa.Array, limit: int) -> tuple[str, ...]:
     return tuple(text for _, text in ranking[:limit])
 
 
-def _length(plan: ServicePlan, output: str, rows: pa.Table | None) -> int:
+def _max_list_length(plan: ServicePlan, output: str, rows: pa.Table | None) -> int:
     """Returns a list's maximum length from its definition, falling back to ``rows``."""
     for view in plan.views:
         for feature, aggregation in view.aggregations.items():
@@ -342,7 +342,7 @@ def _compute_rows(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
     schema = output_types(plan)
-    steps = [_or_null(compile_row(column.expr, schema)) for column in columns]
+    steps = [_null_on_error(compile_row(column.expr, schema)) for column in columns]
     names = tuple(schema)
 
     def prepare(rows: Sequence[Values]) -> Matrix:
@@ -352,7 +352,9 @@ def _compute_rows(
     return prepare
 
 
-def _or_null(step: Callable[[Mapping[str, Any], int], Any]) -> Callable[[Mapping[str, Any]], Any]:
+def _null_on_error(
+    step: Callable[[Mapping[str, Any], int], Any],
+) -> Callable[[Mapping[str, Any]], Any]:
     def value(row: Mapping[str, Any]) -> Any:
         try:
             return step(row, 0)
@@ -382,7 +384,7 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
         if column.name in codebooks
     ]
     encoders += [
-        (i, tokenizer_of(column.tokenizer, column.length or 0))
+        (i, load_tokenizer(column.tokenizer, column.length or 0))
         for i, column in enumerate(columns)
         if column.tokenizer
     ]
@@ -404,7 +406,7 @@ def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
 
 
 @lru_cache(maxsize=32)
-def tokenizer_of(data: str, max_length: int) -> Tokenize:
+def load_tokenizer(data: str, max_length: int) -> Tokenize:
     """Returns a function that maps a string to at most ``max_length`` token IDs, and None to None.
 
     ``data`` is the content of a ``tokenizer.json`` file. Raises DamagedData if it cannot be loaded.
@@ -453,7 +455,7 @@ def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Pr
     return lambda rows: matrix_of_rows([inputs_of(row) for row in rows])
 
 
-def _codes(values: Any, categories: tuple[str, ...]) -> Any:
+def _encode_categories(values: Any, categories: tuple[str, ...]) -> Any:
     codes = pc.index_in(values, pa.array(categories, pa.string()), skip_nulls=True)
     if categories[-1:] != (OTHER,):
         return codes
@@ -461,12 +463,12 @@ def _codes(values: Any, categories: tuple[str, ...]) -> Any:
     return pc.if_else(is_other, pa.scalar(len(categories) - 1, codes.type), codes)
 
 
-def _inputs(column: MatrixColumn, values: pa.Array) -> Floats:
+def _encode_column(column: MatrixColumn, values: pa.Array) -> Floats:
     """Encodes a column as an array of shape (rows, inputs), padding short lists with NaN."""
     if column.categories is not None:
-        values = _codes(values, column.categories)
+        values = _encode_categories(values, column.categories)
     if column.tokenizer:
-        tokenize = tokenizer_of(column.tokenizer, column.length or 0)
+        tokenize = load_tokenizer(column.tokenizer, column.length or 0)
         values = pa.array(map(tokenize, values.to_pylist()), pa.list_(pa.int32()))
     if column.length is None:
         return as_floats(values)[:, None]
@@ -509,7 +511,7 @@ def input_values(table: pa.Table, name: str, categories: tuple[str, ...] | None 
     Strings are converted to their indexes in ``categories``, as in the matrix.
     """
     if categories is not None:
-        return as_floats(_codes(table.column(name), categories))
+        return as_floats(_encode_categories(table.column(name), categories))
     output, _, item = name.removesuffix("]").partition("[")
     values = table.column(output)
     if item:

@@ -73,11 +73,11 @@ def gains(package: Package, inputs: int) -> Floats | None:
     library = tree_library(package)
     if library is None:
         return None
-    split_gains: Floats = library.gains_of(_file(package), inputs)
+    split_gains: Floats = library.gains_of(_model_path(package), inputs)
     return split_gains / (split_gains.sum() or 1.0)
 
 
-def _file(package: Package) -> Path:
+def _model_path(package: Package) -> Path:
     return package.path / FILES[package.manifest.framework]
 
 
@@ -85,7 +85,7 @@ def unit_of(package: Package) -> str:
     """Returns the unit of the trees' raw output, or "" if it is the score's unit."""
     library = tree_library(package)
     if library is not None:  # an imported model may have another objective than its family
-        return _UNITS.get(library.transform_of(_file(package)), "")
+        return _UNITS.get(library.transform_of(_model_path(package)), "")
     return _UNITS.get(TRANSFORM_OF.get(package.manifest.objective, "none"), "")
 
 
@@ -112,7 +112,9 @@ def _tree_contributions(package: Package, matrix: Matrix) -> Contributions | Non
     """Returns exact SHAP values per input, or None if the model does not support them."""
     library = tree_library(package)
     sizes = category_sizes(package.manifest.columns)
-    values = None if library is None else library.contributions_of(_file(package), matrix, sizes)
+    values = (
+        None if library is None else library.contributions_of(_model_path(package), matrix, sizes)
+    )
     if values is None:
         return None
     return Contributions(values[:, :, :-1], values[:, :, -1], unit_of(package))

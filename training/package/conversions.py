@@ -43,15 +43,15 @@ class Conversion:
 
     def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
         """Raises ``error`` if a value or list item cannot be converted losslessly."""
-        is_integer, low, high = _range(self.dtype)
-        max_value = _range(self.via)[2]
+        is_integer, low, high = _dtype_range(self.dtype)
+        max_value = _dtype_range(self.via)[2]
         exact_limit = math.inf if self.allows_rounding else _EXACT_INT_LIMITS[self.via]
         for value in values:
             if isinstance(value, list | tuple):
                 self.check(name, value, error)
                 continue
             is_text = isinstance(value, str)
-            number = _parse(value) if is_text else value
+            number = _parse_number(value) if is_text else value
             if number is None or math.isnan(number):
                 if is_text and value.strip():
                     raise error(
@@ -79,7 +79,7 @@ class Conversion:
 
 
 @cache
-def _range(dtype: str) -> tuple[bool, float, float]:
+def _dtype_range(dtype: str) -> tuple[bool, float, float]:
     """Returns (is_integer, minimum, maximum) for a NumPy type."""
     if dtype == "bool":
         return True, 0, 1
@@ -89,7 +89,7 @@ def _range(dtype: str) -> tuple[bool, float, float]:
     return False, -largest, largest
 
 
-def _parse(text: str) -> Any:
+def _parse_number(text: str) -> Any:
     """Parses a number as the feature language does; returns None if the string is not numeric."""
     try:
         return _parser()({"text": text}, 0)

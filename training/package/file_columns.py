@@ -23,7 +23,7 @@ _GENERIC = re.compile(
 _MAX_LISTED_NAMES = 20
 
 
-def are_positions(names: Sequence[str]) -> bool:
+def are_default_names(names: Sequence[str]) -> bool:
     """Returns whether column names are absent or auto-generated, such as f0 and f1."""
     default_names = (
         [f"{prefix}{index}" for index in range(len(names))] for prefix in _DEFAULT_PREFIXES
@@ -36,7 +36,9 @@ def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
 
     Auto-generated names such as ``f0`` count only if the family also uses them.
     """
-    return not are_positions(names) or bool(names and {*names} <= _spellings(columns).keys())
+    return not are_default_names(names) or bool(
+        names and {*names} <= _columns_by_alias(columns).keys()
+    )
 
 
 def is_generic(tensor: str) -> bool:
@@ -50,7 +52,7 @@ def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> li
     Returns [] if the inputs are positional. ``width`` is the tensor's column count, or 0 if
     unspecified.
     """
-    column = _spellings(columns).get(name)
+    column = _columns_by_alias(columns).get(name)
     if column is None:
         return []
     if column.length is not None:
@@ -67,7 +69,7 @@ def match_columns(
     unambiguous. Raises BadInput for unknown names. The error also lists any non-optional columns
     that the file does not use.
     """
-    by_name = _spellings([*columns, *optional])
+    by_name = _columns_by_alias([*columns, *optional])
     positions = [_resolve_input(name, by_name) for name in names]
     used_columns = list(dict.fromkeys(column for column, _ in filter(None, positions)))
     unknown = [name for name, position in zip(names, positions, strict=True) if position is None]
@@ -91,12 +93,12 @@ def match_columns(
 
 def unused_columns(names: Iterable[str], columns: Sequence[MatrixColumn]) -> list[str]:
     """Returns the names of the family's columns that ``names`` does not refer to."""
-    by_name = _spellings(columns)
+    by_name = _columns_by_alias(columns)
     used_columns = {by_name[name].name for name in names if name in by_name}
     return [column.name for column in columns if column.name not in used_columns]
 
 
-def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
+def _columns_by_alias(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
     by_name = {column.name: column for column in columns}
     copies = {c.expr.name: c for c in columns if isinstance(c.expr, Col)}
     features = Counter(output.partition("__")[2] for output in copies)

@@ -15,7 +15,7 @@ from tondo.training.package.fitted_types import FamilyRows
 _MAX_UNKNOWN_FRACTION = 0.05
 
 
-def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
+def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
     """Returns a warning that lists the columns passed by position, or "" if unambiguous.
 
     ``tensor`` is the name of the model's only input. Raises BadInput if the name refers to a
@@ -36,7 +36,7 @@ def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: 
     return f"the family has no column {tensor}, so {column.name} is used for that input"
 
 
-def unknown_categories_remark(
+def unknown_categories_warning(
     column: MatrixColumn, categories: Iterable[Any], rows: FamilyRows
 ) -> str:
     """Returns a warning if many values are unknown to the model, or differ only in case."""

@@ -161,14 +161,14 @@ def inspect_model_file(path: Path) -> FileInputs:
     """
     kind, names = KINDS[path.suffix.lower()], read_input_names(path)
     count = len(names)
-    _refuse_unsupported(kind, path)
+    _reject_unsupported(kind, path)
     if kind == "onnx":
-        from tondo.training.package.onnx_inputs import input_columns, only_input
+        from tondo.training.package.onnx_inputs import input_columns, single_input_name
 
         count = len(input_columns(path.read_bytes()))
         with tempfile.TemporaryDirectory() as folder:
             _validate_onnx(path, Path(folder), ImportSpec(count or _ANY_WIDTH))
-        return FileInputs(tuple(names), count, only_input(path.read_bytes()))
+        return FileInputs(tuple(names), count, single_input_name(path.read_bytes()))
     if kind != "torch":
         if kind == "xgboost":
             with suppress(LookupError, TypeError, ValueError):  # the check below gives the reason
@@ -190,7 +190,7 @@ def verify_model_file(path: Path, expected: ImportSpec) -> bytes:
         if kind == "onnx":
             _write_onnx(path, file, expected)
         else:
-            _refuse_unsupported(kind, path)
+            _reject_unsupported(kind, path)
             check_structure(kind, path, expected.columns)
             _write_native(kind, path, file, expected)
         _smoke_test(open_runtime(kind, file.parent, expected.answer), expected)
@@ -242,12 +242,16 @@ def _write_onnx(path: Path, file: Path, expected: ImportSpec) -> None:
         _validate_onnx(path, file.parent, expected), answer, expected.outputs
     )
     file.write_bytes(content)
-    fill = _needed_fill(path, file.parent, expected) if expected.fills_as_needed else expected.fill
+    fill = (
+        _required_fill_values(path, file.parent, expected)
+        if expected.fills_as_needed
+        else expected.fill
+    )
     if fill is not None and not np.isnan(fill).all():
         content = with_fill(content, fill)
         file.write_bytes(content)
     row = np.zeros((1, expected.columns), np.float32)
-    width = _scores(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
+    width = _predict(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
     # The runtime reads the last score, which is the positive class of a binary model.
     is_binary = answer.kind == "probability" and (width == 2 or expected.has_classes)
     if width != (len(answer.names) or 1) and not is_binary:
@@ -256,7 +260,7 @@ def _write_onnx(path: Path, file: Path, expected: ImportSpec) -> None:
         file.write_bytes(with_classes(content, expected.classes, width))
 
 
-def _needed_fill(path: Path, folder: Path, expected: ImportSpec) -> tuple[float, ...]:
+def _required_fill_values(path: Path, folder: Path, expected: ImportSpec) -> tuple[float, ...]:
     """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
@@ -264,11 +268,11 @@ def _needed_fill(path: Path, folder: Path, expected: ImportSpec) -> tuple[float,
     is_integer = np.array([each.is_whole for each in input_columns(path.read_bytes(), len(fill))])
     rows = np.tile(fill, (len(fill), 1))
     np.fill_diagonal(rows, np.where(is_integer, fill, np.nan))
-    scores = _scores(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
+    scores = _predict(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
     return tuple(np.where(is_integer | ~np.isfinite(scores).all(axis=1), fill, np.nan).tolist())
 
 
-def _refuse_unsupported(kind: str, path: Path) -> None:
+def _reject_unsupported(kind: str, path: Path) -> None:
     """Raises DamagedData for custom LightGBM objectives and linear XGBoost boosters."""
     content = path.read_bytes()
     if kind == "lightgbm" and b"\nfeature_names=" in content and b"\nobjective=" not in content:
@@ -285,14 +289,14 @@ def _refuse_unsupported(kind: str, path: Path) -> None:
 def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
     answer, sizes = expected.answer, expected.categories
     matrix = with_edge_cases(np.zeros((1, expected.columns), dtype=np.float32), sizes)
-    scores = _scores(runtime, matrix)
+    scores = _predict(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
         raise _width_error(scores.size // len(matrix), answer)
     # Skip extreme rows: they would corrupt every score of a model that mixes rows in a batch.
     incomplete_rows = matrix[
         np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)
     ]
-    if not np.isfinite(_scores(runtime, incomplete_rows)).all():
+    if not np.isfinite(_predict(runtime, incomplete_rows)).all():
         raise DamagedData(
             "it returns NaN or infinity for rows with missing values",
             "Replace missing values with the training medians: --fill median"
@@ -301,7 +305,7 @@ def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
         )
 
 
-def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
+def _predict(runtime: Runtime, matrix: Matrix) -> Floats:
     try:
         return runtime.predict(matrix)
     except Exception as error:  # each library raises different error types

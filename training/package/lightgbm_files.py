@@ -18,7 +18,7 @@ from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 
 _TREE, _END = "\nTree=", "\nend of trees"
-_SCORES = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
+_SCORE_FIELDS = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
 _ONE_VS_ALL = ("multiclassova", "multiclass_ova", "ova", "ovr")
 _MAX_FLOAT32 = float(np.finfo(np.float32).max)
 
@@ -49,7 +49,7 @@ def check_objective(objective: object, answer: Answer) -> None:
 def split_thresholds(text: str) -> dict[int, Floats]:
     """Returns the sorted numeric split thresholds by input index."""
     thresholds = defaultdict(set)
-    for tree in _sections(text)[1]:
+    for tree in _split_sections(text)[1]:
         names = ("split_feature", "threshold", "decision_type")
         for index, threshold, kind in zip(*(field(tree, name) for name in names), strict=True):
             if not int(kind) & 1 and abs(float(threshold)) < _MAX_FLOAT32:
@@ -115,7 +115,7 @@ def stored_categories(
     # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
     for required_inputs, fraction in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
         accepts = partial(is_candidate, fraction=fraction)
-        matches = _assignments(lists, len(ranges), required_inputs, accepts)
+        matches = _find_assignments(lists, len(ranges), required_inputs, accepts)
         if len(matches) == 1:
             return dict(zip(matches[0], lists, strict=True))
         if matches:
@@ -145,7 +145,7 @@ def _could_be_codes(info: str, count: int) -> bool:
     return all(value.is_integer() and -1 <= value < count for value in values)
 
 
-def _assignments(
+def _find_assignments(
     lists: Sequence[Sequence[Any]],
     inputs: int,
     required: set[int],
@@ -178,7 +178,7 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
     which goes left. As float32 that number may be larger, so the threshold is rounded with it.
     Class 0 negates a binary model.
     """
-    head, trees, tail = _sections(text)
+    head, trees, tail = _split_sections(text)
     trees = [_map_field(tree, "threshold", _round_threshold) for tree in trees]
     if len(indexes) > 1:
         rounds = range(0, len(trees), len(indexes))
@@ -188,7 +188,7 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
             raise DamagedData(
                 f"its objective {objective} has no class 0", "Remove --positive-class."
             )
-        for name in _SCORES:
+        for name in _SCORE_FIELDS:
             trees = [_map_field(tree, name, lambda value: -value) for tree in trees]
     head = re.sub(r"\ntree_sizes=.*", "", head)  # offsets of the trees, which are optional
     return head + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + tail
@@ -203,7 +203,7 @@ def _map_field(tree: str, name: str, transform: Callable[[float], float]) -> str
     return re.sub(rf"^{name}=.*$", line, tree, flags=re.MULTILINE)
 
 
-def _sections(text: str) -> tuple[str, list[str], str]:
+def _split_sections(text: str) -> tuple[str, list[str], str]:
     """Splits a model file into its header, tree bodies and footer."""
     body, end, rest = text.partition(_END)
     head, *trees = body.split(_TREE)

@@ -13,7 +13,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import canonical, from_data, to_data
 from tondo.features.errors import DamagedData
 from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_if_other_database
-from tondo.training.package.answer import Answer, answer_of
+from tondo.training.package.answer import Answer, parse_answer
 from tondo.training.package.columns import OTHER, MatrixColumn
 from tondo.training.package.conversions import Conversion
 
@@ -126,7 +126,7 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
         )
         attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = stored_plan(data["plan"]), Parity(**data["parity"])
-        answer = answer_of(data)
+        answer = parse_answer(data)
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
     attributes["tzdata"] = data.get("tzdata", DATABASE_VERSION)

@@ -34,7 +34,7 @@ def compile_many(
     ]
     types = output_types(plan)
     if not all(types.get(name) in NUMERIC for name in names):
-        return one_by_one(prepare)
+        return row_wise_converter(prepare)
     outputs = list(types)
     columns_of: dict[int, list[int]] = {}
     for index, name in enumerate(names):
@@ -43,18 +43,20 @@ def compile_many(
     def prepare_many(served: ServedBatch) -> Matrix:
         matrix = np.empty((len(served), len(names)), np.float32)
         for group in served.groups:
-            _fill(matrix, group, columns_of)
+            _fill_columns(matrix, group, columns_of)
         return matrix
 
     return prepare_many
 
 
-def one_by_one(prepare: PrepareRows) -> PrepareMany:
+def row_wise_converter(prepare: PrepareRows) -> PrepareMany:
     """Returns a batch converter that passes every row to ``prepare``."""
     return lambda served: prepare([row.values for row in served])
 
 
-def _fill(matrix: Matrix, group: OutputGroup, columns_of: Mapping[int, Sequence[int]]) -> None:
+def _fill_columns(
+    matrix: Matrix, group: OutputGroup, columns_of: Mapping[int, Sequence[int]]
+) -> None:
     """Writes a group's columns into the matrix."""
     pairs = [
         (index, number)

@@ -98,10 +98,10 @@ def named_inputs(content: bytes) -> list[str]:
         inputs = graph_inputs(onnx.load_model_from_string(content).graph)
     except DecodeError:
         return []  # the structure check reports the error
-    return [name for entry in inputs for name in _names(entry, 1)] if len(inputs) > 1 else []
+    return [name for entry in inputs for name in _column_names(entry, 1)] if len(inputs) > 1 else []
 
 
-def only_input(content: bytes) -> str:
+def single_input_name(content: bytes) -> str:
     """Returns a single-input model's input name, or "" if it has several inputs."""
     inputs = graph_inputs(onnx.load_model_from_string(content).graph)
     return str(inputs[0].name) if len(inputs) == 1 else ""
@@ -117,13 +117,17 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     except DecodeError:
         return []
     inputs = graph_inputs(graph)
-    names = {entry.name: _names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
-    texts = _known_texts(graph, {e.name: names[e.name] for e in inputs if _is_text(e)})
-    floats = {e.name: _read_as(graph, e.name) for e in inputs if _type(e) in _WIDE_INTEGERS}
+    names = {entry.name: _column_names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
+    texts = _collect_vocabularies(graph, {e.name: names[e.name] for e in inputs if _is_text(e)})
+    floats = {
+        e.name: _float_cast_type(graph, e.name)
+        for e in inputs
+        if _element_type(e) in _WIDE_INTEGERS
+    }
     return [
         InputColumn(
             name,
-            _type(entry),
+            _element_type(entry),
             tuple(sorted(texts[name])) if _is_text(entry) else None,
             floats.get(entry.name, ""),
         )
@@ -154,11 +158,11 @@ def with_one_input(
         return content
     model = onnx.load_model_from_string(content)
     graph, inputs = model.graph, graph_inputs(model.graph)
-    if len(inputs) == 1 and columns[0].is_float32 and len(_sizes(inputs[0])) != 1:
+    if len(inputs) == 1 and columns[0].is_float32 and len(_shape(inputs[0])) != 1:
         return content
     builder, remaining = _InputBuilder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
-        count = len(_names(entry, len(columns) if len(inputs) == 1 else 1))
+        count = len(_column_names(entry, len(columns) if len(inputs) == 1 else 1))
         builder.feed(entry, remaining[:count], missing or {})
         del remaining[:count]
     kind = TensorProto.DOUBLE if is_exact else TensorProto.FLOAT
@@ -193,12 +197,14 @@ class _InputBuilder:
         self, entry: Any, columns: Sequence[tuple[int, InputColumn]], missing: Mapping[str, str]
     ) -> None:
         """Adds the nodes that build a graph input from (matrix index, column) pairs."""
-        is_flat = len(_sizes(entry)) == 1
+        is_flat = len(_shape(entry)) == 1
         if not _is_text(entry):
             values = self._gather([index for index, _ in columns], is_flat)
             if columns[0][1].read_as:
                 values = self._cap(values, np.iinfo(columns[0][1].dtype).max)
-            self.nodes.append(helper.make_node("Cast", [values], [entry.name], to=_type(entry)))
+            self.nodes.append(
+                helper.make_node("Cast", [values], [entry.name], to=_element_type(entry))
+            )
             return
         texts = []
         for index, column in columns:
@@ -231,7 +237,7 @@ class _InputBuilder:
         return name
 
 
-def _read_as(graph: Any, name: str) -> str:
+def _float_cast_type(graph: Any, name: str) -> str:
     """Returns the widest float type an integer input is cast to, or "" if used uncast."""
     copies, dtype = {name}, "float32"
     for node in graph.node:
@@ -248,7 +254,7 @@ def _read_as(graph: Any, name: str) -> str:
     return dtype if copies.isdisjoint(each.name for each in graph.output) else ""
 
 
-def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
+def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
     """Collects each string column's vocabulary from the graph.
 
     Raises DamagedData if the model parses strings instead of only comparing them.
@@ -299,20 +305,20 @@ def _trace_columns(
     return []
 
 
-def _names(entry: Any, default: int) -> list[str]:
+def _column_names(entry: Any, default: int) -> list[str]:
     """Returns an input's column names, assuming ``default`` columns if it declares no width."""
-    sizes = _sizes(entry)
+    sizes = _shape(entry)
     width = 1 if len(sizes) == 1 else (sizes[1] if sizes else 0) or default
     return [entry.name] if width == 1 else [f"{entry.name}[{item}]" for item in range(width)]
 
 
-def _sizes(entry: Any) -> list[int]:
+def _shape(entry: Any) -> list[int]:
     return [size.dim_value for size in entry.type.tensor_type.shape.dim]
 
 
-def _type(entry: Any) -> int:
+def _element_type(entry: Any) -> int:
     return int(entry.type.tensor_type.elem_type)
 
 
 def _is_text(entry: Any) -> bool:
-    return bool(_type(entry) == TensorProto.STRING)
+    return bool(_element_type(entry) == TensorProto.STRING)

@@ -20,7 +20,7 @@ from tondo.training.package.output_matching import (
     main_output,
     match_label_outputs,
     match_outputs,
-    unmatched_outputs,
+    unmatched_outputs_error,
 )
 
 _ML = "ai.onnx.ml"
@@ -31,10 +31,10 @@ _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
 def class_labels(content: bytes) -> list[Any]:
     """Returns a model's class labels in score order."""
-    return _labels(onnx.load_model_from_string(content).graph)
+    return _find_labels(onnx.load_model_from_string(content).graph)
 
 
-def _labels(graph: Any) -> list[Any]:
+def _find_labels(graph: Any) -> list[Any]:
     """Returns the class labels from the last node that declares them or looks them up."""
     constants = {tensor.name: tensor for tensor in graph.initializer}
     argmax_outputs = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
@@ -63,7 +63,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
     if options.chosen:
         chosen_outputs([each.name for each in graph.output], options)
         if len(options.chosen) not in (1, len(answer.names)):
-            raise unmatched_outputs([each.name for each in graph.output], answer)
+            raise unmatched_outputs_error([each.name for each in graph.output], answer)
         check_chosen_levels(answer, options)
         return list(options.chosen)
     maps = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
@@ -73,7 +73,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
         if each.name in maps or each.type.tensor_type.elem_type in _FLOATS
     }
     # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
-    labels = [str(label) for label in _labels(graph)]
+    labels = [str(label) for label in _find_labels(graph)]
     by_class = [name for label in labels for name in widths if name[1:] == label]
     if by_class and len(by_class) == len(labels):
         return by_class
@@ -90,7 +90,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
     valid_widths = {0, parts, *((2, len(labels)) if answer.kind == "probability" else ())}
     names = [name for name, width in widths.items() if width in valid_widths] or list(widths)
     if names and not (indexes := main_output(names, answer, options)):
-        raise unmatched_outputs(list(widths), answer)
+        raise unmatched_outputs_error(list(widths), answer)
     return [names[indexes[0]]] if names else []
 
 
@@ -99,7 +99,7 @@ def served_classes(
 ) -> Sequence[Any]:
     """Returns the class labels of the served outputs, or an empty sequence if unnamed."""
     graph = onnx.load_model_from_string(content).graph
-    labels = _labels(graph)
+    labels = _find_labels(graph)
     is_by_class = [name[1:] for name in outputs] == [str(label) for label in labels]
     if len(outputs) > 1 and (options.chosen or not is_by_class):
         return answer.names if answer.kind == "classes" else ()
@@ -127,7 +127,7 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
     _remove_maps(graph)
     scores = [graph.output[names.index(name)].name for name in outputs]
     if len(scores) > 1:
-        _append_joined(model, scores)
+        _concat_outputs(model, scores)
     elif scores:
         ordered = sorted(graph.output, key=lambda output: output.name == scores[0])
         del graph.output[:]
@@ -149,11 +149,13 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
         return content
     model = onnx.load_model_from_string(content)
     graph = model.graph
-    scores = _append(model, "Cast", [graph.output[-1].name], to=TensorProto.FLOAT)
+    scores = _append_node(model, "Cast", [graph.output[-1].name], to=TensorProto.FLOAT)
     if width == 1 and list(indexes) == [0]:
-        _append(model, "Sub", [_constant(graph, np.array(1, np.float32)), scores])
+        _append_node(model, "Sub", [_constant(graph, np.array(1, np.float32)), scores])
     elif max(indexes) < width:
-        _append(model, "Gather", [scores, _constant(graph, np.array(indexes, np.int64))], axis=1)
+        _append_node(
+            model, "Gather", [scores, _constant(graph, np.array(indexes, np.int64))], axis=1
+        )
     else:
         raise DamagedData(
             f"it returns {width} numbers for a row, but has {max(indexes) + 1} or more classes",
@@ -192,21 +194,23 @@ def _remove_maps(graph: Any) -> None:
         graph.node.remove(node)
         for output in graph.output:
             if output.name == node.output[0]:
-                output.CopyFrom(_floats(node.input[0]))
+                output.CopyFrom(_float_tensor_info(node.input[0]))
 
 
-def _append_joined(model: Any, outputs: Sequence[str]) -> None:
+def _concat_outputs(model: Any, outputs: Sequence[str]) -> None:
     """Concatenates the given outputs column-wise into the model's last output."""
     column = _constant(model.graph, np.array([-1, 1], np.int64))
-    floats = [_append(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
-    _append(model, "Concat", [_append(model, "Reshape", [name, column]) for name in floats], axis=1)
+    floats = [_append_node(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
+    _append_node(
+        model, "Concat", [_append_node(model, "Reshape", [name, column]) for name in floats], axis=1
+    )
 
 
-def _append(model: Any, operator: str, inputs: Sequence[str], **attributes: Any) -> str:
+def _append_node(model: Any, operator: str, inputs: Sequence[str], **attributes: Any) -> str:
     """Adds a node whose result replaces the last output, and returns the name of that result."""
     name = f"tondo_scores_{len(model.graph.node)}"
     model.graph.node.append(helper.make_node(operator, list(inputs), [name], **attributes))
-    model.graph.output[-1].CopyFrom(_floats(name))
+    model.graph.output[-1].CopyFrom(_float_tensor_info(name))
     require_opset(model)
     return name
 
@@ -217,5 +221,5 @@ def _constant(graph: Any, values: Any) -> str:
     return name
 
 
-def _floats(name: str) -> Any:
+def _float_tensor_info(name: str) -> Any:
     return helper.make_tensor_value_info(name, TensorProto.FLOAT, None)

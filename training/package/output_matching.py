@@ -85,7 +85,7 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
     """
     if options.chosen:
         if len(options.chosen) != (len(answer.names) or 1):
-            raise unmatched_outputs(names, answer)
+            raise unmatched_outputs_error(names, answer)
         check_chosen_levels(answer, options)
         return chosen_outputs(names, options)
     if answer.kind == "quantiles" and (indexes := _match_levels(names, answer)):
@@ -104,18 +104,18 @@ def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) ->
     """Returns the index of the output that holds the prediction, or () if ambiguous."""
     if len(names) == 1:
         return (0,)
-    subjects = [_subject(name) for name in names]
+    subjects = [_strip_generic_words(name) for name in names]
     indexes = [i for i, subject in enumerate(subjects) if not _AUXILIARY.fullmatch(subject)]
     candidates = [match_label_outputs(names, answer, options), indexes]
     if answer.kind == "probability" and len(names) == 2:
-        candidates.append([i for i in indexes if _means_true(names[i], options)])
+        candidates.append([i for i in indexes if _is_positive_name(names[i], options)])
     if answer.kind in ("probability", "classes"):
         indexes = [i for i in indexes if _is_probability(names[i])] or indexes
     candidates.append([i for i in indexes if not subjects[i]])
     return next((tuple(each) for each in candidates if len(each) == 1), ())
 
 
-def unmatched_outputs(names: Sequence[str], answer: Answer) -> BadInput:
+def unmatched_outputs_error(names: Sequence[str], answer: Answer) -> BadInput:
     """Builds the error that tells the user to select outputs with ``--model-output``."""
     if answer.is_single:
         return BadInput(
@@ -138,7 +138,7 @@ def check_positive_output(
 
     The name alone proves nothing: ``p_chargeback`` may well be the probability of fraud.
     """
-    subject = _subject(name)
+    subject = _strip_generic_words(name)
     is_other = bool(subject) and not match_label_outputs([name], Answer(), options)
     if is_other and _is_probability(name) and is_reversed(scores, labels):
         raise BadInput(
@@ -164,7 +164,7 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
     return "; ".join(remarks)
 
 
-def levels_remark(names: Sequence[str], answer: Answer) -> str:
+def levels_warning(names: Sequence[str], answer: Answer) -> str:
     """Returns a warning that quantile levels are assumed, or "" if the outputs name them."""
     if answer.kind != "quantiles":
         return ""
@@ -177,7 +177,7 @@ def levels_remark(names: Sequence[str], answer: Answer) -> str:
     )
 
 
-def unnamed_outputs_remark(names: Sequence[str], answer: Answer) -> str:
+def unnamed_outputs_warning(names: Sequence[str], answer: Answer) -> str:
     """Returns a warning that result columns are matched by position, or "" if they are named."""
     if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
         return ""
@@ -192,7 +192,10 @@ def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOpt
     """Returns the indexes of outputs named after the label or its positive class."""
     if len(options.labels) != 1:
         return []
-    ((target, label),), subjects = options.labels.items(), [_subject(name) for name in names]
+    ((target, label),), subjects = (
+        options.labels.items(),
+        [_strip_generic_words(name) for name in names],
+    )
     if answer.kind == "probability" and not true_classes(label, [_ANY_CLASS]):
         for spellings in (names, subjects):
             # With a label like col("paid") == 0, classes 0 and 1 may be those of the label itself.
@@ -201,16 +204,16 @@ def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOpt
                 return positive
     targets = [name for name in (target, label.name if isinstance(label, Col) else "") if name]
     exact = [index for index, name in enumerate(names) if name in targets]
-    similar = {*map(_subject, targets)} - {""}
+    similar = {*map(_strip_generic_words, targets)} - {""}
     return exact or [index for index, subject in enumerate(subjects) if subject in similar]
 
 
-def _means_true(name: str, options: OutputOptions) -> bool:
+def _is_positive_name(name: str, options: OutputOptions) -> bool:
     """Returns whether an output name, such as ``p_true``, denotes the positive class.
 
     Numbered names such as ``output_1`` and classes that the label excludes do not count.
     """
-    subject, label = _subject(name), options.labels.get("")
+    subject, label = _strip_generic_words(name), options.labels.get("")
     is_excluded = true_classes(label, [_ANY_CLASS, subject]) == [0]
     return class_key(subject) in _POSITIVE and not is_excluded and "output" not in _words(name)
 
@@ -223,7 +226,7 @@ def _is_probability(name: str) -> bool:
     return any(_PROBABILITY.fullmatch(word) for word in _words(name))
 
 
-def _subject(name: str) -> str:
+def _strip_generic_words(name: str) -> str:
     """Strips generic words from a name: ``p_fraud`` becomes ``fraud``, ``output`` becomes ""."""
     words = (w for w in _words(name) if not (_PROBABILITY.fullmatch(w) or _GENERIC.fullmatch(w)))
     return "_".join(words)
@@ -239,7 +242,7 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
         return ()
     family_levels = [round(float(name), 6) for name in answer.names]
-    candidates = [[_level(text, parse) for text in texts] for parse in _LEVEL_PARSERS]
+    candidates = [[_parse_level(text, parse) for text in texts] for parse in _LEVEL_PARSERS]
     for levels in candidates:
         if all(levels.count(level) == 1 for level in family_levels):
             return tuple(map(levels.index, family_levels))
@@ -270,7 +273,7 @@ def _level_text(name: str) -> str:
     return match[match.lastindex or 0] if match else "0.5" if "median" in _words(name) else ""
 
 
-def _level(text: str, parse: Callable[[str], float]) -> float | None:
+def _parse_level(text: str, parse: Callable[[str], float]) -> float | None:
     if not text:
         return None
     level = parse(text) if text.isdecimal() else float(text)

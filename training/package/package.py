@@ -14,7 +14,7 @@ import pyarrow as pa
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, NotFound
 from tondo.training.package.arrays import Matrix
-from tondo.training.package.baseline import Baseline, baseline_of
+from tondo.training.package.baseline import Baseline, parse_baseline
 from tondo.training.package.columns import (
     MatrixColumn,
     PrepareRows,
@@ -25,7 +25,7 @@ from tondo.training.package.columns import (
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.input_checks import with_row_checks, with_table_checks
 from tondo.training.package.manifest import Manifest, manifest_of
-from tondo.training.package.many_rows import PrepareMany, compile_many, one_by_one
+from tondo.training.package.many_rows import PrepareMany, compile_many, row_wise_converter
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
 from tondo.training.package.runtimes import Runtime, open_runtime
 from tondo.training.package.samples import read_samples, rows_of
@@ -92,7 +92,7 @@ class Package:
 
     def baseline(self) -> Baseline:
         """Loads the training histograms used for drift monitoring."""
-        return baseline_of(read_json(self.path / BASELINE))
+        return parse_baseline(read_json(self.path / BASELINE))
 
     def warm(self, runtime: Runtime) -> Matrix:
         """Scores one row, so that the first request does not wait for initialization.
@@ -127,14 +127,14 @@ def load_package(path: Path, expect_digest: str) -> Package:
     prepare_table = compiler_for(manifest.framework)(manifest.plan, manifest.columns)
     if manifest.framework == "python":
         prepare_rows = compile_value_rows(manifest.plan, manifest.columns)
-        prepare_many = one_by_one(prepare_rows)
+        prepare_many = row_wise_converter(prepare_rows)
     else:
         prepare_rows = compile_rows(manifest.plan, manifest.columns)
         prepare_many = compile_many(manifest.plan, manifest.columns, prepare_rows)
     if any(column.conversion for column in manifest.columns):
         prepare_table = with_table_checks(manifest.plan, manifest.columns, prepare_table)
         prepare_rows = with_row_checks(manifest.plan, manifest.columns, prepare_rows)
-        prepare_many = one_by_one(prepare_rows)
+        prepare_many = row_wise_converter(prepare_rows)
     return Package(path, digest, manifest, prepare_rows, prepare_table, prepare_many)
 
 

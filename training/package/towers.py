@@ -11,7 +11,11 @@ from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.values.frozen import FrozenMap
 from tondo.training.package.answer import EMBEDDING, Answer
 from tondo.training.package.columns import MatrixColumn, input_names
-from tondo.training.package.structure.tensors import Architecture, inner_module, read_architecture
+from tondo.training.package.structure.tensors import (
+    Architecture,
+    extract_submodule,
+    read_architecture,
+)
 
 if TYPE_CHECKING:
     from tondo.training.package.writer import PackageContent
@@ -19,7 +23,7 @@ if TYPE_CHECKING:
 SIDES = ("query", "item")
 
 
-def sides_of(content: PackageContent, model: Path) -> dict[str, PackageContent]:
+def tower_contents(content: PackageContent, model: Path) -> dict[str, PackageContent]:
     """Returns each tower's package content by name, or {} for other models.
 
     ``model`` is the full model's file. Each tower gets its own service name, such as
@@ -33,7 +37,9 @@ def sides_of(content: PackageContent, model: Path) -> dict[str, PackageContent]:
         index for index in range(towers.arguments["columns"]) if index not in item_indexes
     ]
     sides = zip(SIDES, (query_indexes, item_indexes), strict=True)
-    return {side: _side(content, model, towers, side, indexes) for side, indexes in sides}
+    return {
+        side: _build_tower_content(content, model, towers, side, indexes) for side, indexes in sides
+    }
 
 
 def plan_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
@@ -44,7 +50,7 @@ def plan_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
     return replace(subplan, requests=requests, unread=FrozenMap())
 
 
-def _side(
+def _build_tower_content(
     content: PackageContent, model: Path, towers: Architecture, side: str, indexes: Sequence[int]
 ) -> PackageContent:
     tower, names = Architecture("tower", towers.arguments[side]), input_names(content.columns)
@@ -58,7 +64,7 @@ def _side(
         content,
         plan=replace(plan, name=f"{plan.name}.{side}"),
         columns=columns,
-        model=inner_module(model, side, tower),
+        model=extract_submodule(model, side, tower),
         reference={k: v for k, v in content.reference.items() if k.partition("[")[0] in outputs},
         score_rows=content.score_rows[:, indexes],
         expected=None,

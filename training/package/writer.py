@@ -31,7 +31,7 @@ from tondo.training.package.package import (
 from tondo.training.package.parity import check_parity, decide_parity
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.samples import outputs_of, write_samples
-from tondo.training.package.towers import sides_of
+from tondo.training.package.towers import tower_contents
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -100,7 +100,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
         primary_metric=content.primary_metric,
     )
     (folder / MANIFEST).write_bytes(orjson.dumps(manifest.data()))
-    for name, side in sides_of(content, folder / FILES[content.framework]).items():
+    for name, side in tower_contents(content, folder / FILES[content.framework]).items():
         write_package(folder / name, side)
     return load_package(folder, tree_digest(folder))
 

@@ -57,7 +57,7 @@ def stored_categories(
         values = np.asarray(stored["values"], np.int64)
         if len(stored.get("offsets", ())) > 1:
             content, offsets = values.astype(np.uint8).tobytes(), [*map(int, stored["offsets"])]
-            texts = _texts(content, offsets, partial(texts_of, index))
+            texts = _decode_category_names(content, offsets, partial(texts_of, index))
             if texts is None:
                 name = (learner.get("feature_names") or {index: index})[index]
                 raise DamagedData(
@@ -77,7 +77,7 @@ def category_dtype(learner: Learner, index: int) -> str | None:
     return _INTEGERS.get(trees_of(learner)["cats"]["enc"][index].get("type"))
 
 
-def _texts(
+def _decode_category_names(
     content: bytes, offsets: Sequence[int], family: Callable[[], Sequence[object]]
 ) -> list[str] | None:
     """Decodes stored category names, or returns None if they cannot be recovered.

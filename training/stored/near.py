@@ -16,7 +16,7 @@ from pathlib import Path
 from tondo.features.errors import DamagedData
 from tondo.training.artifacts import LocalArtifacts
 
-_MAX_HELD = 256
+_MAX_PINNED = 256
 _ABANDONED_SECONDS = 86_400
 _held: OrderedDict[Path, int] = OrderedDict()
 """This process's most recently used copies, held open and locked to prevent eviction."""
@@ -48,7 +48,7 @@ class NearCopies:
 
     def _lock_and_verify(self, digest: str) -> Path | None:
         path = self._copies.place(digest)
-        if not _hold(path):
+        if not _pin(path):
             return None
         try:
             return self._copies.path(digest)
@@ -90,7 +90,7 @@ class NearCopies:
             path.rename(Path(folder) / path.name)
 
 
-def _hold(path: Path) -> bool:
+def _pin(path: Path) -> bool:
     """Locks a copy against eviction while it is recently used; returns False if it is missing.
 
     The lock is released when the process exits, even after a crash.
@@ -100,7 +100,7 @@ def _hold(path: Path) -> bool:
         if path in _held:
             os.close(_held.pop(path))
         _held[path] = descriptor
-        if len(_held) > _MAX_HELD:
+        if len(_held) > _MAX_PINNED:
             os.close(_held.popitem(last=False)[1])
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         # The previous lock holder may have removed it.

@@ -20,10 +20,16 @@ from tondo.training.package.runtimes.network import Network
 from tondo.training.scores import in_batch_item_ranks
 from tondo.training.trainers.loading import chunk_rows, is_on_disk
 from tondo.training.trainers.port import TrainingJob
-from tondo.training.trainers.resumable import Checkpoint, IsUrgent, best_round, is_over, never
+from tondo.training.trainers.resumable import (
+    Checkpoint,
+    IsUrgent,
+    best_round,
+    never_urgent,
+    should_stop,
+)
 
 _MAX_EPOCHS = 100_003
-_BEST, _NOW, _OPTIMIZER = "best.", "now.", "optimizer."
+_BEST_PREFIX, _CURRENT_PREFIX, _OPTIMIZER_PREFIX = "best.", "now.", "optimizer."
 """Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
 Loss = Callable[[torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
@@ -70,7 +76,7 @@ class TrainingLoop:
         validate: Examples,
         start: Checkpoint,
         save_now: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never,
+        is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         """Trains from checkpoint ``start`` and returns the final checkpoint.
 
@@ -95,7 +101,7 @@ class TrainingLoop:
             # Seed each epoch separately so that resumed runs are reproducible.
             torch.manual_seed(job.seed * _MAX_EPOCHS + len(state.curve))
             network.train()
-            for batch in _batches(len(label), group, self.batch):
+            for batch in _shuffled_batches(len(label), group, self.batch):
                 self._step(network, optimizer, tensors, batch)
             state.add(self._validate(network.eval(), validate, len(state.curve)))
             epochs_done = len(state.curve)
@@ -115,7 +121,7 @@ class TrainingLoop:
         shard = _worker_shard(batch, tensors.group)
         if len(shard):
             loss = self._loss(network, tensors, batch, shard)
-            (loss * _weight(shard, batch, tensors.group)).backward()
+            (loss * _shard_weight(shard, batch, tensors.group)).backward()
         _sum_gradients(network)
         optimizer.step()
 
@@ -166,7 +172,7 @@ class TrainingLoop:
 
     def _metric(self, network: Network, examples: Examples) -> float:
         """Computes the validation metric. Returns infinity on divergence and NaN if undefined."""
-        score = np.concatenate([scores_of(network, part) for part in self._parts(examples)])
+        score = np.concatenate([predict_scores(network, part) for part in self._parts(examples)])
         if not np.isfinite(score).all():
             return np.inf
         outcomes = Outcomes(examples.rows.label, score, examples.rows.group)
@@ -237,14 +243,19 @@ class _TrainingState:
 
     def is_over(self, job: TrainingJob) -> bool:
         """Whether all epochs are done or early stopping applies."""
-        return is_over(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
+        return should_stop(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
 
     def checkpoint(self) -> Checkpoint:
         """Returns a checkpoint with all the state needed to resume."""
-        tensors = {_BEST + name: tensor for name, tensor in self.best.items()}
-        tensors |= {_NOW + name: tensor for name, tensor in _trainable_state(self.network).items()}
+        tensors = {_BEST_PREFIX + name: tensor for name, tensor in self.best.items()}
+        tensors |= {
+            _CURRENT_PREFIX + name: tensor
+            for name, tensor in _trainable_state(self.network).items()
+        }
         for index, parts in self.optimizer.state_dict()["state"].items():
-            tensors |= {f"{_OPTIMIZER}{index}.{name}": tensor for name, tensor in parts.items()}
+            tensors |= {
+                f"{_OPTIMIZER_PREFIX}{index}.{name}": tensor for name, tensor in parts.items()
+            }
         return Checkpoint(save(tensors), len(self.curve), {self.metric: tuple(self.curve)})
 
     def restore(self, start: Checkpoint) -> None:
@@ -252,22 +263,22 @@ class _TrainingState:
         if not start.model:
             return
         self.curve = list(start.curve[self.metric])
-        self.best = tensors_of(start, _BEST)
-        self.network.load_state_dict(tensors_of(start, _NOW), strict=False)
+        self.best = checkpoint_tensors(start, _BEST_PREFIX)
+        self.network.load_state_dict(checkpoint_tensors(start, _CURRENT_PREFIX), strict=False)
         state: dict[int, Tensors] = {}
-        for name, tensor in tensors_of(start, _OPTIMIZER).items():
+        for name, tensor in checkpoint_tensors(start, _OPTIMIZER_PREFIX).items():
             index, _, part = name.partition(".")
             state.setdefault(int(index), {})[part] = tensor
         self.optimizer.load_state_dict({**self.optimizer.state_dict(), "state": state})
 
 
-def tensors_of(checkpoint: Checkpoint, prefix: str = _BEST) -> Tensors:
+def checkpoint_tensors(checkpoint: Checkpoint, prefix: str = _BEST_PREFIX) -> Tensors:
     """Returns the checkpoint's tensors with a given prefix, by default the best epoch's."""
     tensors = load(checkpoint.model)
     return {name[len(prefix) :]: t for name, t in tensors.items() if name.startswith(prefix)}
 
 
-def scores_of(network: Network, inputs: torch.Tensor) -> Floats:
+def predict_scores(network: Network, inputs: torch.Tensor) -> Floats:
     """Returns the network's predictions as float64."""
     with torch.inference_mode():
         return np.asarray(network(inputs).cpu().numpy(), dtype=np.float64)
@@ -279,7 +290,7 @@ def _trainable_state(network: Network) -> Tensors:
     return {name: t for name, t in network.state_dict().items() if name not in frozen}
 
 
-def _batches(rows: int, group: torch.Tensor | None, size: int) -> Sequence[torch.Tensor]:
+def _shuffled_batches(rows: int, group: torch.Tensor | None, size: int) -> Sequence[torch.Tensor]:
     """Returns shuffled batches of row indices, without splitting ranking groups."""
     if group is None:
         return list(torch.randperm(rows).split(size))
@@ -303,7 +314,7 @@ def _worker_shard(batch: torch.Tensor, group: torch.Tensor | None) -> torch.Tens
     return batch[rank::workers] if group is None else batch[group[batch] % workers == rank]
 
 
-def _weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None) -> float:
+def _shard_weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None) -> float:
     """Returns a shard's weight in the batch loss: its fraction of the rows or ranking groups."""
     if group is None:
         return len(shard) / len(batch)
@@ -329,13 +340,13 @@ def _loss_function(answer: Answer) -> Loss:
     if answer.kind == "classes":
         return lambda raw, label, _: functional.cross_entropy(raw, label.long())
     if answer.kind == "ranking":
-        return _listwise
+        return _listnet_loss
     if answer.kind == "quantiles":
-        return _pinball(answer)
+        return _pinball_loss(answer)
     return lambda raw, label, _: functional.mse_loss(raw, label)
 
 
-def _pinball(answer: Answer) -> Loss:
+def _pinball_loss(answer: Answer) -> Loss:
     quantiles = torch.from_numpy(levels(answer)).float()
 
     def loss(raw: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
@@ -346,7 +357,9 @@ def _pinball(answer: Answer) -> Loss:
     return loss
 
 
-def _listwise(raw: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
+def _listnet_loss(
+    raw: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None
+) -> torch.Tensor:
     """Computes the ListNet loss: cross entropy between each group's gains and softmax scores.
 
     Gains are 2^label - 1, as in NDCG. A group with no gain adds no loss.

@@ -32,7 +32,7 @@ from tondo.training.package.columns import (
 )
 from tondo.training.package.file_columns import has_names, join_names, tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
-from tondo.training.package.input_remarks import position_remark, unknown_categories_remark
+from tondo.training.package.input_remarks import position_warning, unknown_categories_warning
 from tondo.training.package.intake import (
     KINDS,
     ExternalModel,
@@ -44,7 +44,7 @@ from tondo.training.package.mlflow import MlflowSettings
 from tondo.training.package.output_matching import (
     OutputOptions,
     check_positive_output,
-    levels_remark,
+    levels_warning,
     outputs_remark,
 )
 from tondo.training.package.own_code.independence import check_independence
@@ -57,7 +57,7 @@ MEDIAN = "median"
 _MAX_ROUNDING_FRACTION = 0.001
 """The maximum fraction of rows that float32 rounding may move across a split threshold."""
 _COMPARED_ROWS = 200
-_MISSING_TEXTS = ("nan", "None", "<NA>")
+_MISSING_STRINGS = ("nan", "None", "<NA>")
 """The category names that skl2onnx uses for missing strings."""
 
 
@@ -91,7 +91,7 @@ def family_rows(dataset: Dataset) -> FamilyRows:
     return FamilyRows(dataset.plan, pa.concat_tables(s.table for s in dataset.splits().values()))
 
 
-def file_model(
+def import_native_model(
     file: Path,
     dataset: Dataset,
     options: ImportOptions,
@@ -135,7 +135,7 @@ def file_model(
     )
     model = load(file, spec)
     matrix, labels = prepare(dataset.validate.table), dataset.validate.label
-    scores = _scores(model, answer, matrix)
+    scores = _predict(model, answer, matrix)
     _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
     if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
         hint = "To serve one minus this output, pass --positive-class 0; otherwise pass 1."
@@ -143,14 +143,14 @@ def file_model(
     remarks = [order_remark, *info.remarks, confirm_match(match, answer, scores, labels)]
     if kind in ("lightgbm", "xgboost"):
         remarks += [
-            unknown_categories_remark(c, c.categories, rows) for c in columns if c.categories
+            unknown_categories_warning(c, c.categories, rows) for c in columns if c.categories
         ]
     if len(outputs) > 1 and match:
         outputs = [outputs[index] for index in match.indexes]
     if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark(outputs, answer))
     if not info.levels:
-        remarks.append(levels_remark(options.logged.outputs or outputs, answer))
+        remarks.append(levels_warning(options.logged.outputs or outputs, answer))
     if info.best_round is not None and spec.rounds is None:
         remarks.append(
             f"the model stopped early and predicts with the rounds up to {info.best_round}; "
@@ -171,11 +171,11 @@ def _order_remark(file: Path, dataset: Dataset) -> str:
     """Returns a warning if the model's inputs are matched by position, otherwise ""."""
     names, tensor, columns = read_input_names(file), "", dataset.columns
     if not names and KINDS[file.suffix.lower()] == "onnx":
-        from tondo.training.package.onnx_inputs import only_input
+        from tondo.training.package.onnx_inputs import single_input_name
 
-        tensor = only_input(file.read_bytes())
+        tensor = single_input_name(file.read_bytes())
         names = tensor_columns(tensor, len(input_names(columns)), columns)
-    return "" if has_names(names, columns) else position_remark(dataset.plan, columns, tensor)
+    return "" if has_names(names, columns) else position_warning(dataset.plan, columns, tensor)
 
 
 def median_remark(model: str, needed: Collection[str]) -> str:
@@ -203,7 +203,7 @@ def _open_model(model: ExternalModel, answer: Answer) -> Iterator[Runtime]:
         yield open_runtime(model.framework, Path(folder), answer)
 
 
-def _scores(model: ExternalModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+def _predict(model: ExternalModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
     with _open_model(model, answer) as runtime:
         return runtime.predict(matrix)  # type: ignore[arg-type]
 
@@ -239,7 +239,7 @@ def _convert_columns(
     )
 
 
-def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
+def _check_input_count(count: int, columns: Sequence[MatrixColumn]) -> None:
     names = input_names(columns)
     if count != len(names):
         raise BadInput(
@@ -262,7 +262,7 @@ def check_levels(levels: Sequence[float], answer: Answer) -> None:
 
 def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     learner, inputs = read_booster(file)["learner"], _column_per_input(dataset.columns)
-    _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
+    _check_input_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
     levels = xgboost_files.quantile_levels(learner)
     check_levels(levels, dataset.answer)
     categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
@@ -277,7 +277,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
     text = file.read_text("utf-8")
     for objective in lightgbm_files.field(text, "objective")[:1]:
         lightgbm_files.check_objective(objective, dataset.answer)
-    _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
+    _check_input_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
     levels = lightgbm_files.quantile_levels(text)
     check_levels(levels, dataset.answer)
     categories = lightgbm_files.stored_categories(text, _column_per_input(dataset.columns), rows)
@@ -286,9 +286,9 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
     matrix, affected_names = _exact_matrix(columns, rows), []
     for index, thresholds in lightgbm_files.split_thresholds(text).items():
         values = matrix[:, index]
-        crosses_split = _crosses(values, thresholds)
+        crosses_split = _crosses_threshold(values, thresholds)
         is_integer = rows.dtype(inputs[index]) == "int"
-        if is_integer and _crosses(np.floor(thresholds) + 1, thresholds).any():
+        if is_integer and _crosses_threshold(np.floor(thresholds) + 1, thresholds).any():
             raise _precision_error([inputs[index].name])
         if crosses_split.any():
             is_affected |= crosses_split
@@ -298,7 +298,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
     )
 
 
-def _crosses(values: Floats, thresholds: Floats) -> Any:
+def _crosses_threshold(values: Floats, thresholds: Floats) -> Any:
     """Returns a mask of the values that float32 rounding moves across a threshold."""
     with np.errstate(over="ignore"):
         rounded = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
@@ -333,7 +333,7 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
 
     content, family_columns = file.read_bytes(), _column_per_input(dataset.columns)
     inputs = input_columns(content, len(family_columns))
-    _check_count(len(inputs), dataset.columns)
+    _check_input_count(len(inputs), dataset.columns)
     integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_whole]
     columns, missing, remarks = {}, {}, []
     for spec, column in zip(inputs, family_columns, strict=True):
@@ -347,13 +347,13 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
                 )
             continue
         present = set(rows.distinct(column))
-        names = [name for name in _MISSING_TEXTS if name in spec.texts and name not in present]
+        names = [name for name in _MISSING_STRINGS if name in spec.texts and name not in present]
         converted = as_categories(column, spec.texts, rows)
         columns[column.name] = replace(
             converted, categories=(*(converted.categories or ()), spec.categories[-1])
         )
         if len(spec.texts) > 1:  # a comparison with one string is a flag, which may well be rare
-            remarks.append(unknown_categories_remark(converted, converted.categories or (), rows))
+            remarks.append(unknown_categories_warning(converted, converted.categories or (), rows))
         if names:
             missing[spec.name] = names[0]
             remarks.append(f"a missing {spec.name} is read as its category {names[0]!r}")
@@ -393,7 +393,7 @@ def _check_onnx_precision(
         return ""
     joined = with_one_input(content, spec.columns, spec.missing_texts, is_exact=True)
     model = ExternalModel("onnx", with_scores_last(joined, dataset.answer, spec.outputs))
-    baseline, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
+    baseline, served = (_predict(model, dataset.answer, matrix) for matrix in (exact, rounded))
     differs = np.abs(baseline - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(baseline))
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
 

@@ -11,11 +11,11 @@ from tondo.training.package.mlflow import ARCHIVE
 from tondo.training.package.output_matching import OutputOptions, are_numbered, outputs_remark
 from tondo.training.trainers.estimators.pickled import import_pickle, is_pickle
 from tondo.training.trainers.estimators.saved import lacks_signature
-from tondo.training.trainers.given import ImportOptions, file_model
+from tondo.training.trainers.given import ImportOptions, import_native_model
 from tondo.training.trainers.named_outputs import (
+    reorder_targets,
+    select_output_columns,
     signature_order,
-    with_named_columns,
-    with_targets_in_order,
 )
 from tondo.training.trainers.port import FittedModel
 
@@ -24,10 +24,10 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
     """Imports a model file. Raises BadInput or DamagedData if it does not match the family."""
     if file.suffix == ARCHIVE:
         fitted = import_pickle(file, dataset, options)
-        return with_named_columns(
+        return select_output_columns(
             fitted, dataset, options.outputs, options.classes, lacks_signature=lacks_signature(file)
         )
-    load, answer = import_pickle if is_pickle(file) else file_model, dataset.answer
+    load, answer = import_pickle if is_pickle(file) else import_native_model, dataset.answer
     names = () if are_numbered(options.logged.outputs) else options.logged.outputs
     is_onnx, has_classes = file.suffix.lower() == ".onnx", answer.kind in ("probability", "classes")
     if is_onnx and _has_several_outputs(file):
@@ -43,7 +43,7 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
     if has_classes:  # the model's own classes take precedence
         return fitted
     if answer.kind == "values":
-        fitted = with_targets_in_order(fitted, indexes)
+        fitted = reorder_targets(fitted, indexes)
     remark = outputs_remark([names[index] for index in indexes], answer)
     return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 

@@ -29,8 +29,8 @@ from tondo.training.trainers.resumable import (
     LoadedRows,
     ResumableTrainer,
     best_round,
-    is_over,
-    never,
+    never_urgent,
+    should_stop,
 )
 
 _OBJECTIVES = {
@@ -41,8 +41,8 @@ _OBJECTIVES = {
     "ranking": "lambdarank",
 }
 """The LightGBM objective for each output kind."""
-_UNKNOWN = "Unknown parameter: "
-_UNSAMPLED = frozenset(
+_UNKNOWN_PARAMETER_PREFIX = "Unknown parameter: "
+_NON_SAMPLING_PARAMETERS = frozenset(
     {
         *("objective", "learning_rate", "eta", "num_leaves", "max_depth", "max_bin"),
         *("min_data_in_leaf", "min_child_samples", "min_sum_hessian_in_leaf", "min_child_weight"),
@@ -58,7 +58,10 @@ _DATA_DEPENDENT = frozenset(
     }
 )
 """Parameters that depend on the real columns or labels, so a dry run cannot check them."""
-_BOOSTING, _OTHER_BOOSTING = ("boosting", "boosting_type", "boost"), ("dart", "rf", "random_forest")
+_BOOSTING_ALIASES, _NON_RESUMABLE_BOOSTING = (
+    ("boosting", "boosting_type", "boost"),
+    ("dart", "rf", "random_forest"),
+)
 
 
 class LightGBMTrainer(ResumableTrainer):
@@ -70,12 +73,14 @@ class LightGBMTrainer(ResumableTrainer):
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
-        parameters = _parameters(job, 0)
+        parameters = _build_parameters(job, 0)
         train_rows = collect_rows(
             job, mask_categories(read(job.train, shard, shards), job.categories)
         )
-        train = _dataset(job, train_rows, parameters)
-        validate = _dataset(job, collect_rows(job, read(job.validate, 0, 1)), parameters, train)
+        train = _build_dataset(job, train_rows, parameters)
+        validate = _build_dataset(
+            job, collect_rows(job, read(job.validate, 0, 1)), parameters, train
+        )
         return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
@@ -84,11 +89,11 @@ class LightGBMTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never,
+        is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         current = Checkpoint() if _must_restart(job) else start
         with _warnings_as_errors(job.name):
-            while not is_over(current, job):
+            while not should_stop(current, job):
                 current = _train_block(rows, job, _RoundCallback(job, current, save, is_urgent))
         return current
 
@@ -100,7 +105,7 @@ class LightGBMTrainer(ResumableTrainer):
         best = best_round(curve, job.metric) if truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
         return FittedModel(
-            model=_without_parameters(booster.model_to_string(num_iteration=best + 1)),
+            model=_strip_parameters(booster.model_to_string(num_iteration=best + 1)),
             best_round=best,
             curve=last.curve,
             seconds=seconds,
@@ -118,7 +123,7 @@ def _train_block(rows: LoadedRows, job: TrainingJob, callback: _RoundCallback) -
     start = callback.last
     remaining, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
     lightgbm.train(
-        _parameters(job, start.rounds),
+        _build_parameters(job, start.rounds),
         rows.train,
         num_boost_round=min(remaining, block) if _uses_sampling(job) else remaining,
         valid_sets=[rows.validate],
@@ -147,7 +152,7 @@ class _RoundCallback:
     def __call__(self, state: lightgbm.callback.CallbackEnv) -> None:
         self._curve.append(state.evaluation_result_list[0][2])
         rounds, curve = len(self._curve), {self._job.metric: tuple(self._curve)}
-        is_last = is_over(Checkpoint(b"", rounds, curve), self._job)
+        is_last = should_stop(Checkpoint(b"", rounds, curve), self._job)
         is_urgent = self._is_urgent(rounds) and not _uses_sampling(self._job)
         if is_last or rounds % self._job.report_every == 0 or is_urgent:
             model = state.model.model_to_string(num_iteration=-1)
@@ -163,21 +168,25 @@ def _uses_sampling(job: TrainingJob) -> bool:
     Distributed runs never use blocks, because their workers can connect only once.
     """
     is_single_worker = "machines" not in job.parameters
-    return is_single_worker and not _must_restart(job) and not job.parameters.keys() <= _UNSAMPLED
+    return (
+        is_single_worker
+        and not _must_restart(job)
+        and not job.parameters.keys() <= _NON_SAMPLING_PARAMETERS
+    )
 
 
 def _must_restart(job: TrainingJob) -> bool:
     """Whether the boosting type (DART or random forest) cannot resume from a checkpoint."""
-    return any(job.parameters.get(name) in _OTHER_BOOSTING for name in _BOOSTING)
+    return any(job.parameters.get(name) in _NON_RESUMABLE_BOOSTING for name in _BOOSTING_ALIASES)
 
 
-def _without_parameters(model: str) -> bytes:
+def _strip_parameters(model: str) -> bytes:
     """Strips the training parameters, which inference does not need, from a model file."""
     trees, _, rest = model.partition("\nparameters:\n")
     return (trees + rest.partition("end of parameters\n")[2]).encode()
 
 
-def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
+def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     answer = job.answer
     if answer.kind == "quantiles" and not answer.is_single:
         raise TrainingError(
@@ -207,7 +216,7 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     return {"objective": _OBJECTIVES[answer.kind], **overrides, **fixed}
 
 
-def _dataset(
+def _build_dataset(
     job: TrainingJob, rows: TrainingRows, parameters: Mapping[str, Any], reference: Any = None
 ) -> lightgbm.Dataset:
     rows = sort_by_group(rows)
@@ -290,7 +299,7 @@ class _WarningCollector:
 
     def info(self, message: str) -> None:
         """Records the parameter name if the message is an unknown-parameter warning."""
-        if _UNKNOWN in message:
-            self.unknown[message.partition(_UNKNOWN)[2].strip()] = None
+        if _UNKNOWN_PARAMETER_PREFIX in message:
+            self.unknown[message.partition(_UNKNOWN_PARAMETER_PREFIX)[2].strip()] = None
 
     warning = info

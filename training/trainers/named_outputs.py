@@ -21,11 +21,11 @@ from tondo.training.package.output_matching import (
     OutputOptions,
     are_numbered,
     check_positive_output,
-    levels_remark,
+    levels_warning,
     match_outputs,
     outputs_remark,
-    unmatched_outputs,
-    unnamed_outputs_remark,
+    unmatched_outputs_error,
+    unnamed_outputs_warning,
 )
 from tondo.training.package.own_code.archive import read_metadata, with_metadata
 from tondo.training.package.own_code.main import BAD_RESULT_PREFIX, default_columns, find_column
@@ -51,7 +51,7 @@ def rebuild_mode() -> Iterator[None]:
         _IS_REBUILD.reset(token)
 
 
-def with_named_columns(
+def select_output_columns(
     fitted: FittedModel,
     dataset: Dataset,
     options: OutputOptions,
@@ -68,7 +68,7 @@ def with_named_columns(
     answer = dataset.answer
     if fitted.framework != "python" or answer.kind == EMBEDDING:
         return fitted
-    names, scores, labels = _sample_result(fitted, dataset, lacks_signature)
+    names, scores, labels = _predict_sample(fitted, dataset, lacks_signature)
     if not names:
         return fitted
     try:
@@ -85,9 +85,9 @@ def with_named_columns(
     if import_options is not None:
         is_named = indexes and (options.chosen or not are_numbered(names))
         served = [names[index] for index in indexes] if is_named else []
-        remarks = [fitted.remark, outputs_remark(served, answer), levels_remark(served, answer)]
+        remarks = [fitted.remark, outputs_remark(served, answer), levels_warning(served, answer)]
         if answer.kind == "classes" and not indexes:
-            remarks.append(unnamed_outputs_remark(names, answer))
+            remarks.append(unnamed_outputs_warning(names, answer))
         fitted = replace(fitted, remark="; ".join(filter(None, remarks)))
     elif scores is not None:
         # The choice changes the digest, so it is only recorded if it changes predictions.
@@ -99,7 +99,7 @@ def with_named_columns(
     return replace(fitted, model=with_metadata(fitted.model, outputs=[names[i] for i in indexes]))
 
 
-def _sample_result(
+def _predict_sample(
     fitted: FittedModel, dataset: Dataset, lacks_signature: bool
 ) -> tuple[Sequence[str], Floats | None, Floats]:
     """Predicts sample rows and returns the output names, scores (None if unusable) and labels."""
@@ -154,7 +154,7 @@ def _output_indexes(
         if answer.kind == "quantiles" or aligned_count == len(names) - 1:
             return range(len(names))
     if import_options is not None:
-        raise unmatched_outputs(names, answer)
+        raise unmatched_outputs_error(names, answer)
     if answer.is_single:
         raise BadInput(
             f"predict returned the columns {join_names(names)}, and the family's label "
@@ -180,11 +180,11 @@ def signature_order(
         return ()
     indexes = match_outputs(names, answer, options)
     if not indexes and answer.kind == "values":
-        raise unmatched_outputs(names, answer)
+        raise unmatched_outputs_error(names, answer)
     return indexes
 
 
-def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> FittedModel:
+def reorder_targets(fitted: FittedModel, indexes: Sequence[int]) -> FittedModel:
     """Reorders a multi-target model's outputs. Raises BadInput if that is not supported."""
     if list(indexes) == sorted(indexes):
         return fitted

@@ -18,7 +18,7 @@ from tondo.training.dataset import ReadParts, TrainingRows, read_parts, read_row
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES
-from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, with_int8
+from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, quantize_module
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.torch import load_module
 from tondo.training.package.structure.tensors import Architecture, read_architecture
@@ -27,8 +27,8 @@ from tondo.training.trainers.epochs import (
     Examples,
     TrainingLoop,
     TwoTowerLoop,
-    scores_of,
-    tensors_of,
+    checkpoint_tensors,
+    predict_scores,
 )
 from tondo.training.trainers.loading import collect_rows, is_on_disk
 from tondo.training.trainers.port import FittedModel, TrainingJob
@@ -38,9 +38,9 @@ from tondo.training.trainers.resumable import (
     LoadedRows,
     ResumableTrainer,
     best_round,
-    never,
+    never_urgent,
 )
-from tondo.training.trainers.settings import settings_of
+from tondo.training.trainers.settings import resolve_network_settings
 
 
 class NetworkTrainer(ResumableTrainer):
@@ -90,7 +90,7 @@ class NetworkTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never,
+        is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         settings, (train, validate, _) = self._settings(job), rows
         with _threads_and_seed(job):
@@ -118,9 +118,9 @@ class NetworkTrainer(ResumableTrainer):
         architecture = self.architecture(job, matrix.shape[1])
         with _threads_and_seed(job):
             network = self.network(job, architecture).eval()
-            network.load_state_dict(tensors_of(last), strict=False)
+            network.load_state_dict(checkpoint_tensors(last), strict=False)
             model = save(network.state_dict(), architecture.metadata())
-            expected = scores_of(network.double(), torch.from_numpy(matrix).double())
+            expected = predict_scores(network.double(), torch.from_numpy(matrix).double())
         fitted = FittedModel(
             model=model,
             best_round=best_round(last.curve[job.metric], job.metric),
@@ -134,7 +134,7 @@ class NetworkTrainer(ResumableTrainer):
         return quantize_network(fitted) if self._settings(job)["int8"] else fitted
 
     def _settings(self, job: TrainingJob) -> Mapping[str, Any]:
-        return settings_of(job.name, self.framework, job.parameters)
+        return resolve_network_settings(job.name, self.framework, job.parameters)
 
 
 def quantize_network(fitted: FittedModel) -> FittedModel:
@@ -143,7 +143,7 @@ def quantize_network(fitted: FittedModel) -> FittedModel:
         path = Path(folder) / FILES["torch"]
         path.write_bytes(fitted.model)
         original, module = read_architecture(path), load_module(path)
-    if not with_int8(module):
+    if not quantize_module(module):
         raise BadInput(
             f"no layer of the network has {MIN_INT8_WEIGHTS:,} weights, and int8 slows "
             "down smaller layers",
@@ -160,7 +160,7 @@ def device_for(gpus: float) -> str:
     return "cuda" if gpus and torch.cuda.is_available() else "cpu"
 
 
-def outputs_of(answer: Answer) -> dict[str, Any]:
+def output_arguments(answer: Answer) -> dict[str, Any]:
     """Returns a Network's output arguments. ``outputs`` is omitted for a single output."""
     parts = {} if answer.is_single else {"outputs": len(answer.names)}
     return {"is_probability": answer.kind in ("probability", "classes"), **parts}

@@ -16,7 +16,7 @@ from tondo.features.values.checks import validate_duration
 from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
-from tondo.training.package.own_code.rounding import rounded_in_rows, rounding_remark
+from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import pack
 from tondo.training.trainers.port import FittedModel
@@ -84,7 +84,7 @@ def custom_model(
         "requirements": list(requirements),
         "time_limit": validate_duration("custom_model", "time_limit", time_limit),
     }
-    remark = rounding_remark(rounded_in_rows(dataset.inputs, family_rows(dataset)))
+    remark = rounding_warning(lossy_sample_columns(dataset.inputs, family_rows(dataset)))
     return replace(pack_code(spec, dataset, code, model_files), files=packed, remark=remark)
 
 

@@ -19,14 +19,14 @@ from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Progress, Report
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
-_RISING = HIGHER_IS_BETTER | {"aucpr", "map"}
+_MAXIMIZED_METRICS = HIGHER_IS_BETTER | {"aucpr", "map"}
 """Metrics for which higher is better, including XGBoost's built-in ones."""
 IsUrgent = Callable[[int], bool]
 """Given the number of completed rounds, returns whether to save an unscheduled checkpoint."""
-_MODEL, _STATE = "model.ubj", "state.json"
+_MODEL_FILE, _STATE_FILE = "model.ubj", "state.json"
 
 
-def never(rounds: int) -> bool:
+def never_urgent(rounds: int) -> bool:
     """The default ``IsUrgent`` callback, which never requests an extra checkpoint."""
     return False
 
@@ -48,8 +48,8 @@ def write_checkpoint(folder: Path, checkpoint: Checkpoint) -> None:
     """Writes a checkpoint into an existing folder."""
     digest = hashlib.sha256(checkpoint.model).hexdigest()
     state = {"rounds": checkpoint.rounds, "curve": checkpoint.curve, "digest": digest}
-    (folder / _MODEL).write_bytes(checkpoint.model)
-    (folder / _STATE).write_bytes(orjson.dumps(state))
+    (folder / _MODEL_FILE).write_bytes(checkpoint.model)
+    (folder / _STATE_FILE).write_bytes(orjson.dumps(state))
 
 
 def read_checkpoint(folder: Path) -> Checkpoint:
@@ -58,8 +58,8 @@ def read_checkpoint(folder: Path) -> Checkpoint:
     Raises DamagedData if the digest differs.
     """
     try:
-        model = (folder / _MODEL).read_bytes()
-        state = orjson.loads((folder / _STATE).read_bytes())
+        model = (folder / _MODEL_FILE).read_bytes()
+        state = orjson.loads((folder / _STATE_FILE).read_bytes())
         intact = hashlib.sha256(model).hexdigest() == state["digest"]
         curve = {name: tuple(values) for name, values in state["curve"].items()}
         rounds = int(state["rounds"])
@@ -94,7 +94,7 @@ class ResumableTrainer(Trainer, ABC):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never,
+        is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         """Trains from ``start`` until all rounds are done or early stopping applies.
 
@@ -123,10 +123,10 @@ def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint]
 
 def best_round(values: Sequence[float], metric: str) -> int:
     """Returns the index of the round with the best metric value. Ties go to the earliest."""
-    return int(np.argmax(values) if metric in _RISING else np.argmin(values))
+    return int(np.argmax(values) if metric in _MAXIMIZED_METRICS else np.argmin(values))
 
 
-def is_over(checkpoint: Checkpoint, job: TrainingJob) -> bool:
+def should_stop(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     """Whether all rounds are done or early stopping applies."""
     if checkpoint.rounds >= job.rounds:
         return True

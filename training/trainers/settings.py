@@ -34,7 +34,9 @@ DEFAULTS: Mapping[str, Mapping[str, Any]] = {
 """
 
 
-def settings_of(name: str, framework: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+def resolve_network_settings(
+    name: str, framework: str, parameters: Mapping[str, Any]
+) -> dict[str, Any]:
     """Merges a model's parameters with the defaults. Raises BadInput for an invalid parameter."""
     defaults = DEFAULTS[framework]
     overrides = {name: value for name, value in parameters.items() if name != "objective"}
@@ -42,7 +44,7 @@ def settings_of(name: str, framework: str, parameters: Mapping[str, Any]) -> dic
         if parameter not in defaults:
             hint = did_you_mean(parameter, defaults, "parameters")
             raise BadInput(f"{name}: a neural network has no parameter {parameter!r}", hint)
-        if problem := _problem(value, defaults[parameter]):
+        if problem := _type_mismatch(value, defaults[parameter]):
             raise BadInput(f"{name}: {parameter}={value!r} is not {problem}", "Correct the value.")
     if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
@@ -56,7 +58,7 @@ def settings_of(name: str, framework: str, parameters: Mapping[str, Any]) -> dic
     return {**defaults, **overrides}
 
 
-def _problem(value: Any, default: Any) -> str:
+def _type_mismatch(value: Any, default: Any) -> str:
     """Describes the expected type if ``value`` is invalid; otherwise returns ""."""
     if isinstance(default, str):
         return "" if isinstance(value, str) else "a string"
@@ -66,7 +68,9 @@ def _problem(value: Any, default: Any) -> str:
         are_names = isinstance(value, list | tuple) and all(isinstance(n, str) for n in value)
         return "" if are_names else "a list of names"
     if isinstance(default, tuple):
-        are_widths = isinstance(value, list | tuple) and not any(_problem(n, 1) for n in value)
+        are_widths = isinstance(value, list | tuple) and not any(
+            _type_mismatch(n, 1) for n in value
+        )
         return "" if are_widths else "a list of positive integers"
     if isinstance(default, int):
         is_count = isinstance(value, int) and not isinstance(value, bool) and value > 0

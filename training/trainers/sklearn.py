@@ -23,7 +23,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER, category_codes, input_names
 from tondo.training.package.failures import ENCODER_HINT
 from tondo.training.package.fitted_types import FamilyRows
-from tondo.training.package.output_matching import levels_remark
+from tondo.training.package.output_matching import levels_warning
 from tondo.training.package.own_code import estimator as served
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.package.reasons import reason
@@ -31,21 +31,25 @@ from tondo.training.trainers.estimators.dumping import dump_estimator
 from tondo.training.trainers.estimators.forms import (
     Form,
     encoder_categories,
-    notable_values,
     quantile_levels,
+    special_values,
     split_thresholds,
 )
 from tondo.training.trainers.estimators.gaps import impute_missing, required_medians
 from tondo.training.trainers.estimators.graph import (
     NotConvertible,
     convert_to_onnx,
-    graph_of,
+    pipeline_to_graph,
     text_steps,
 )
-from tondo.training.trainers.estimators.opaque import why_opaque
+from tondo.training.trainers.estimators.opaque import conversion_blocker
 from tondo.training.trainers.estimators.probes import ProbedColumn
-from tondo.training.trainers.estimators.readers import InputStep, input_names_of, readers_of
-from tondo.training.trainers.estimators.reference import NoAnswer, ReferenceEstimator, check_equal
+from tondo.training.trainers.estimators.readers import InputStep, find_input_steps, input_names_of
+from tondo.training.trainers.estimators.reference import (
+    NoAnswer,
+    ReferenceEstimator,
+    verify_conversion,
+)
 from tondo.training.trainers.given import check_levels, median_remark
 from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
@@ -53,10 +57,12 @@ from tondo.training.trainers.port import FittedModel
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_MEMORY, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
+_MEMORY_LIMIT_BYTES, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
 _MAX_CATEGORIES = 10_000
 _SINGLE_ROWS = 4
-_HINT = "If inputs have missing values, impute them first: make_pipeline(SimpleImputer(), …)."
+_IMPUTE_HINT = (
+    "If inputs have missing values, impute them first: make_pipeline(SimpleImputer(), …)."
+)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -99,19 +105,19 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
             "Pass an instance, such as LogisticRegression().",
         )
     start_time, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
-    is_named, answer = _has_names(estimator), dataset.answer
+    is_named, answer = _selects_by_name(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
     rows = dataset.frame("train") if is_named else train.matrix
     try:
         estimator.fit(rows, train.label.astype(np.int64) if is_classifier else train.label)
     except ValueError as error:
-        raise TrainingError(f"{name} failed to train: {reason(error)}", _HINT) from None
+        raise TrainingError(f"{name} failed to train: {reason(error)}", _IMPUTE_HINT) from None
     if is_classifier:
         check_probabilities(estimator)
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
     names = (input_names_of(estimator) or list(rows)) if is_named else input_names(dataset.columns)
     fitted = convert_estimator(
-        estimator, dataset, EstimatorUsage(is_named, classes, readers_of(estimator, names))
+        estimator, dataset, EstimatorUsage(is_named, classes, find_input_steps(estimator, names))
     )
     remark = "; ".join(filter(None, (fitted.remark, _fitted_levels_remark(estimator, answer))))
     return replace(fitted, seconds=time.perf_counter() - start_time, remark=remark)
@@ -124,7 +130,7 @@ def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
         check_levels(levels, answer)
     except BadInput as error:
         return f"{error.what}. {error.hint}"
-    return "" if levels else levels_remark((), answer)
+    return "" if levels else levels_warning((), answer)
 
 
 def check_probabilities(estimator: Any) -> None:
@@ -164,12 +170,12 @@ def convert_estimator(
     for convert in (native, as_onnx) if native else (as_onnx,):
         try:
             fitted = convert()
-            check_equal(fitted, reference, dataset, expected, columns)
+            verify_conversion(fitted, reference, dataset, expected, columns)
             # Check this last: the first failure reason is stored and affects the package digest.
             categorical_names = {
                 column.name for column in fitted.columns if column.categories is not None
             }
-            if blocker := why_opaque(estimator, text_steps(estimator, categorical_names)):
+            if blocker := conversion_blocker(estimator, text_steps(estimator, categorical_names)):
                 raise NotConvertible(blocker)
         except (BadInput, DamagedData) as error:
             failure_reason = failure_reason or error.what
@@ -182,7 +188,7 @@ def convert_estimator(
     else:
         for split in ("train", "test"):
             _predict_split(reference, dataset, split)
-        _check_single_rows(reference, dataset, expected)
+        _check_batch_independence(reference, dataset, expected)
         fitted = _pack_pickle(reference, dataset, failure_reason)
     remarks = (
         fitted.remark,
@@ -204,7 +210,7 @@ def _encoder_remark(readers: Sequence[InputStep]) -> str:
     return names and f"unseen categories of {names} raise an error (handle_unknown='error')"
 
 
-def _has_names(estimator: Any) -> bool:
+def _selects_by_name(estimator: Any) -> bool:
     """Whether the estimator selects columns by name."""
     if hasattr(estimator, "feature_names_in_"):
         return True
@@ -259,7 +265,7 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, split: str) 
             f"{name} returns NaN or infinity for some of the family's rows",
             "Check that the estimator handles missing values and the full range of each column.",
         )
-    if problem := answer.why_invalid(scores):
+    if problem := answer.validation_error(scores):
         raise BadInput(
             f"{name} does not return probabilities: {problem}",
             "For a one-vs-all model, refit with the objective multiclass. Otherwise convert its "
@@ -268,7 +274,9 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, split: str) 
     return scores
 
 
-def _check_single_rows(reference: ReferenceEstimator, dataset: Dataset, expected: Floats) -> None:
+def _check_batch_independence(
+    reference: ReferenceEstimator, dataset: Dataset, expected: Floats
+) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
     incomplete_rows = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
@@ -290,7 +298,7 @@ def _probe_columns(
 ) -> dict[str, ProbedColumn]:
     """Returns the special values and thresholds to probe in each column."""
     rows = FamilyRows(dataset.plan, dataset.train.table)
-    values_by_name, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
+    values_by_name, thresholds = special_values(usage.readers), split_thresholds(usage.readers)
     columns = {}
     for column in dataset.inputs:
         name, texts = column.name, usage.forms.get(column.name, {}).get("texts")
@@ -317,7 +325,9 @@ def _as_onnx(
             if frame[name].dtype.kind not in "fiub"
         }
         try:
-            graph = graph_of(estimator, frame, texts, partial(served.typed, forms=usage.forms))
+            graph = pipeline_to_graph(
+                estimator, frame, texts, partial(served.typed, forms=usage.forms)
+            )
         except NotConvertible:
             raise
         except Exception as error:  # its transformers, and ONNX's checker, can raise anything
@@ -361,7 +371,7 @@ def _pack_pickle(
         (folder / served.ABOUT).write_bytes(orjson.dumps(reference.about))
         spec = {
             "class": "estimator:Estimator",
-            "memory": _MEMORY,
+            "memory": _MEMORY_LIMIT_BYTES,
             "paths": ["."],
             "requirements": [f"scikit-learn=={sklearn.__version__}"],
             "time_limit": _TIME_LIMIT,

@@ -17,7 +17,7 @@ from tondo.training.package.structure.tensors import Architecture
 from tondo.training.pretrained import pretrained_file
 from tondo.training.trainers.epochs import Examples, Tensors
 from tondo.training.trainers.loading import is_on_disk
-from tondo.training.trainers.networks import NetworkTrainer, outputs_of
+from tondo.training.trainers.networks import NetworkTrainer, output_arguments
 from tondo.training.trainers.port import TrainingJob
 
 _BATCH_SIZE = 32
@@ -46,7 +46,7 @@ class TextTrainer(NetworkTrainer):
     def architecture(self, job: TrainingJob, columns: int) -> Architecture:
         settings = self._settings(job)
         arguments = read_arguments(settings["pretrained"], columns, settings["tuned_layers"])
-        return Architecture("text", {**arguments, **outputs_of(job.answer)})
+        return Architecture("text", {**arguments, **output_arguments(job.answer)})
 
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
         """Builds the pretrained network with all but its last layers frozen."""
@@ -80,7 +80,7 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
     ``tuned`` is the number of layers to train. Raises BadInput if the model type is unsupported, or
     has too few layers or positions.
     """
-    config = _config(name)
+    config = _read_config(name)
     kind, layers = config.get("model_type"), config.get("num_hidden_layers", 0)
     if kind not in _POSITION_OFFSETS or config.get("hidden_act") != "gelu":
         raise BadInput(
@@ -108,7 +108,7 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
 def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
     """Loads the pretrained weights for a TextNetwork, except for its output layer."""
     pretrained = _normalize_names(load_file(pretrained_file(name, "model.safetensors")))
-    offset, columns = _POSITION_OFFSETS[_config(name)["model_type"]], arguments["columns"]
+    offset, columns = _POSITION_OFFSETS[_read_config(name)["model_type"]], arguments["columns"]
     positions = pretrained["embeddings.position_embeddings.weight"][offset : offset + columns]
     tensors = {
         "words.weight": pretrained["embeddings.word_embeddings.weight"],
@@ -119,12 +119,12 @@ def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
     frozen_layers = arguments["layers"] - arguments["tuned"]
     for layer in range(arguments["layers"]):
         prefix = f"lower.{layer}" if layer < frozen_layers else f"upper.{layer - frozen_layers}"
-        parts = _layer(pretrained, f"encoder.layer.{layer}")
+        parts = _layer_weights(pretrained, f"encoder.layer.{layer}")
         tensors |= {f"{prefix}.{part}": tensor for part, tensor in parts.items()}
     return tensors
 
 
-def _config(name: str) -> Any:
+def _read_config(name: str) -> Any:
     return orjson.loads(pretrained_file(name, "config.json").read_bytes())
 
 
@@ -140,7 +140,7 @@ def _normalize_names(tensors: Tensors) -> Tensors:
     return normalized
 
 
-def _layer(pretrained: Tensors, name: str) -> Tensors:
+def _layer_weights(pretrained: Tensors, name: str) -> Tensors:
     layer = {}
     for part in ("weight", "bias"):
         inputs = [

@@ -17,7 +17,7 @@ from tondo.training.package.structure.tensors import Architecture
 from tondo.training.package.towers import SIDES
 from tondo.training.trainers.epochs import Examples
 from tondo.training.trainers.loading import chunk_rows
-from tondo.training.trainers.networks import NetworkTrainer, outputs_of
+from tondo.training.trainers.networks import NetworkTrainer, output_arguments
 from tondo.training.trainers.port import TrainingJob
 
 _MAX_EMBEDDING_WIDTH = 32
@@ -35,12 +35,12 @@ class TorchTrainer(NetworkTrainer):
     framework = "torch"
 
     def architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        settings, outputs = self._settings(job), outputs_of(job.answer)
+        settings, outputs = self._settings(job), output_arguments(job.answer)
         if not job.items:
-            return Architecture("mlp", _arguments(settings, job, range(columns), outputs))
+            return Architecture("mlp", _mlp_arguments(settings, job, range(columns), outputs))
         query_columns = [index for index in range(columns) if index not in job.items]
         towers = {
-            side: _arguments(settings, job, indexes, {"outputs": settings["vector"]})
+            side: _mlp_arguments(settings, job, indexes, {"outputs": settings["vector"]})
             for side, indexes in zip(SIDES, (query_columns, job.items), strict=True)
         }
         return Architecture("towers", {"columns": columns, "items": job.items, **towers, **outputs})
@@ -54,7 +54,7 @@ class TorchTrainer(NetworkTrainer):
 
     def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
         """Sets the input scaling, and a two-tower model's bias to the base rate's log odds."""
-        center, spread = _scaling(job, rows.matrix)
+        center, spread = _mean_and_std(job, rows.matrix)
         network.scale(torch.from_numpy(center), torch.from_numpy(spread))
         if job.items and network.is_probability:
             odds = torch.logit(torch.tensor(rows.label.mean()), eps=1e-6)
@@ -63,9 +63,9 @@ class TorchTrainer(NetworkTrainer):
 
     def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
-        center, spread = _scaling(job, rows.matrix)
+        center, spread = _mean_and_std(job, rows.matrix)
         max_z = np.zeros(len(center))
-        for part in _parts(rows.matrix):
+        for part in _iter_chunks(rows.matrix):
             distance = np.nanmax(np.abs(part - center) / spread, axis=0, initial=0.0)
             max_z = np.maximum(max_z, distance)
         names = job.columns or [f"column {index}" for index in range(len(max_z))]
@@ -81,14 +81,14 @@ class TorchTrainer(NetworkTrainer):
         )
 
 
-def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
+def _mean_and_std(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
     """Returns each column's mean and standard deviation.
 
     Categorical columns get an infinite standard deviation, which scales their codes to 0.
     """
 
     def mean(values: Callable[[Floats], Floats]) -> Floats:
-        present = ((part, np.isfinite(part)) for part in _parts(matrix))
+        present = ((part, np.isfinite(part)) for part in _iter_chunks(matrix))
         sums = [
             (np.where(finite, values(part), 0.0).sum(axis=0), finite.sum(axis=0))
             for part, finite in present
@@ -103,14 +103,14 @@ def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
     return center, spread
 
 
-def _parts(matrix: Matrix) -> Iterator[Floats]:
+def _iter_chunks(matrix: Matrix) -> Iterator[Floats]:
     """Yields the rows as float64, in chunks if they are on disk."""
     step = chunk_rows(matrix)
     for start in range(0, len(matrix), step):
         yield matrix[start : start + step].astype(np.float64)
 
 
-def _arguments(
+def _mlp_arguments(
     settings: Mapping[str, Any],
     job: TrainingJob,
     indexes: Sequence[int],

@@ -44,10 +44,10 @@ from tondo.training.trainers.resumable import (
     LoadedRows,
     ResumableTrainer,
     best_round,
-    is_over,
-    never,
+    never_urgent,
     progress_callback,
     read_checkpoint,
+    should_stop,
     write_checkpoint,
 )
 from tondo.training.trainers.settings import parameters_at
@@ -57,9 +57,9 @@ _METRIC_NAMES = {
     ("quantiles", "pinball"): "quantile",
 }
 """XGBoost's metric names, where they depend on the output kind."""
-_OUR_NAMES = {theirs: ours for (_, ours), theirs in _METRIC_NAMES.items()}
+_TONDO_METRIC_NAMES = {theirs: ours for (_, ours), theirs in _METRIC_NAMES.items()}
 # With other values, these parameters draw random numbers or drop trees.
-_UNSAMPLED = {
+_NON_SAMPLING_VALUES = {
     "booster": "gbtree",
     "subsample": 1,
     "colsample_bytree": 1,
@@ -71,7 +71,7 @@ _TREE_METHOD = "hist"
 _MAX_CACHED_BYTES = 64 * 1024 * 1024
 """The size limit for cached rows. Beyond it, training time dwarfs loading time."""
 _SOURCE_LINE = re.compile(r"^\[[\d:]+\] \S+:\d+: ")
-_UNUSED = re.compile(r"Parameters: \{ (.*) \} are not used")
+_UNUSED_WARNING = re.compile(r"Parameters: \{ (.*) \} are not used")
 _CONSTRAINTS = "monotone_constraints"
 _ROUNDS_ALIASES = ("n_estimators", "num_boost_round", "num_round", "num_rounds", "iterations")
 Curve = Mapping[str, tuple[float, ...]]
@@ -122,8 +122,8 @@ class LocalTrainer(ResumableTrainer):
         with _xgboost_errors(job):
             parts = mask_categories(read(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
-            train = _matrix(job, train_rows, is_training=True)
-            validate = _matrix(job, collect_rows(job, read(job.validate, shard, shards)))
+            train = _build_dmatrix(job, train_rows, is_training=True)
+            validate = _build_dmatrix(job, collect_rows(job, read(job.validate, shard, shards)))
             return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
@@ -132,14 +132,14 @@ class LocalTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never,
+        is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         current, booster = start, None
-        while not _is_over(current, job):
+        while not _is_finished(current, job):
             with _xgboost_errors(job):
                 if booster is None or _uses_sampling(job):
                     model = bytearray(current.model) if current.model else None
-                    parameters = _parameters(job, current.rounds)
+                    parameters = _build_parameters(job, current.rounds)
                     booster = xgboost.Booster(
                         parameters, [rows.train, rows.validate], model_file=model
                     )
@@ -162,7 +162,9 @@ class LocalTrainer(ResumableTrainer):
         )
 
 
-def _matrix(job: TrainingJob, rows: TrainingRows, is_training: bool = False) -> xgboost.DMatrix:
+def _build_dmatrix(
+    job: TrainingJob, rows: TrainingRows, is_training: bool = False
+) -> xgboost.DMatrix:
     """Builds a DMatrix. Training rows are binned to save memory.
 
     Only the default tree method supports binning and gives the same model with external memory,
@@ -179,10 +181,10 @@ def _matrix(job: TrainingJob, rows: TrainingRows, is_training: bool = False) -> 
         matrix_class = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
         return matrix_class(_ChunkIterator(job, rows), **options)
     matrix_class = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
-    return matrix_class(**_arrays(job, rows), **options)
+    return matrix_class(**_dmatrix_arguments(job, rows), **options)
 
 
-def _arrays(job: TrainingJob, rows: TrainingRows) -> dict[str, Any]:
+def _dmatrix_arguments(job: TrainingJob, rows: TrainingRows) -> dict[str, Any]:
     types = ["c" if size else "q" for size in job.categories] if any(job.categories) else None
     return {
         "data": rows.matrix,
@@ -208,7 +210,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
             return False
         if group is not None and end < len(label):
             end = int(np.searchsorted(group, group[end - 1], side="right"))
-        input_data(**_arrays(self._job, self._rows.take(slice(start, end))))
+        input_data(**_dmatrix_arguments(self._job, self._rows.take(slice(start, end))))
         self._start = end
         return True
 
@@ -226,10 +228,11 @@ def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
             yield
         except xgboost.core.XGBoostError as error:
             raise TrainingError(
-                f"{job.name}: XGBoost failed: {_reason(error)}", "Check the model's parameters."
+                f"{job.name}: XGBoost failed: {_error_summary(error)}",
+                "Check the model's parameters.",
             ) from error
     for warning in caught:
-        unused = _UNUSED.search(str(warning.message))
+        unused = _UNUSED_WARNING.search(str(warning.message))
         if unused:
             raise TrainingError(
                 f"{job.name}: XGBoost does not use parameter {unused.group(1)}",
@@ -238,10 +241,10 @@ def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
         warnings.warn_explicit(warning.message, warning.category, warning.filename, warning.lineno)
 
 
-def _is_over(current: Checkpoint, job: TrainingJob) -> bool:
+def _is_finished(current: Checkpoint, job: TrainingJob) -> bool:
     """Whether training is done. Early stopping applies only at the end of a full block."""
     is_mid_block = current.rounds % job.report_every and current.rounds < job.rounds
-    return not is_mid_block and is_over(current, job)
+    return not is_mid_block and should_stop(current, job)
 
 
 def _train_block(
@@ -264,14 +267,16 @@ def _train_block(
 def _uses_sampling(job: TrainingJob) -> bool:
     if "schedule" in job.parameters:  # parameters can change between blocks
         return True
-    return any(job.parameters.get(name, value) != value for name, value in _UNSAMPLED.items())
+    return any(
+        job.parameters.get(name, value) != value for name, value in _NON_SAMPLING_VALUES.items()
+    )
 
 
 def _train_round(booster: xgboost.Booster, rows: LoadedRows, round_index: int) -> dict[str, float]:
     booster.update(rows.train, round_index)
     line = booster.eval_set([(rows.validate, "v")], round_index)
     pairs = (part.rsplit(":", 1) for part in line.split("\t")[1:])
-    return {_OUR_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
+    return {_TONDO_METRIC_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
 
 
 def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
@@ -283,13 +288,13 @@ def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: Tra
     return {name: (*curve.get(name, ()), *(m[name] for m in metrics)) for name in metrics[0]}
 
 
-def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
+def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     defaults = {"objective": "binary:logistic", "tree_method": _TREE_METHOD, "verbosity": 1}
     fixed: dict[str, Any] = {
         "nthread": job.threads,
         "seed": job.seed + first_round,
         "seed_per_iteration": True,
-        "eval_metric": _metrics(job),
+        "eval_metric": _eval_metrics(job),
     }
     if job.answer.kind == "classes":
         fixed |= {"objective": "multi:softprob", "num_class": len(job.answer.names)}
@@ -298,7 +303,7 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     return {**defaults, **_coerce_parameters(parameters_at(job.parameters, first_round)), **fixed}
 
 
-def _metrics(job: TrainingJob) -> list[str]:
+def _eval_metrics(job: TrainingJob) -> list[str]:
     extra = job.parameters.get("eval_metric", ("logloss",) if job.metric == "auc" else ())
     metrics = [extra] if isinstance(extra, str) else list(extra)
     return list(
@@ -319,9 +324,9 @@ def try_parameters(text: str) -> bytes:
     Call it in a child process.
     """
     parameters = _coerce_parameters(orjson.loads(text))
-    problem = _problem(parameters)
+    problem = _parameter_error(parameters)
     for name, value in parameters.items() if problem else ():
-        if _problem({name: value}) == problem:
+        if _parameter_error({name: value}) == problem:
             raise BadInput(f"XGBoost rejects {name}={value!r}: {problem}", "Choose another value.")
     if problem:
         raise BadInput(
@@ -330,7 +335,7 @@ def try_parameters(text: str) -> bytes:
     return b""
 
 
-def _problem(parameters: Mapping[str, Any]) -> str:
+def _parameter_error(parameters: Mapping[str, Any]) -> str:
     """Returns the first line of XGBoost's error for these parameters, or "" if they are valid.
 
     Raises BadInput for unused parameters.
@@ -340,15 +345,17 @@ def _problem(parameters: Mapping[str, Any]) -> str:
         try:
             _full_config(parameters)
         except ValueError as error:  # includes XGBoostError
-            return _reason(error)
+            return _error_summary(error)
     for warning in caught:
-        if unused := _UNUSED.search(str(warning.message)):
+        if unused := _UNUSED_WARNING.search(str(warning.message)):
             names = unused.group(1).replace('"', "")
-            raise BadInput(f"XGBoost does not use the parameter {names}", _hint_for(names))
+            raise BadInput(
+                f"XGBoost does not use the parameter {names}", _unused_parameter_hint(names)
+            )
     return ""
 
 
-def _reason(error: Exception) -> str:
+def _error_summary(error: Exception) -> str:
     return _SOURCE_LINE.sub("", str(error).strip().partition("\n")[0])
 
 
@@ -362,8 +369,8 @@ def _full_config(parameters: Mapping[str, Any]) -> Any:
     return orjson.loads(xgboost.Booster(complete, [rows]).save_config())
 
 
-def _hint_for(unused: str) -> str:
-    name, valid_names = unused.partition(",")[0], set(_names(_full_config({})))
+def _unused_parameter_hint(unused: str) -> str:
+    name, valid_names = unused.partition(",")[0], set(_parameter_names(_full_config({})))
     if name in _ROUNDS_ALIASES:
         return "Set the number of rounds with the model's rounds argument."
     if name in valid_names:
@@ -371,10 +378,10 @@ def _hint_for(unused: str) -> str:
     return did_you_mean(name, valid_names, "parameters")
 
 
-def _names(config: Any) -> Iterator[str]:
+def _parameter_names(config: Any) -> Iterator[str]:
     """Yields all parameter names in a nested XGBoost configuration."""
     for name, value in config.items() if isinstance(config, dict) else ():
         if name.endswith("_param"):
             yield from value
         else:
-            yield from _names(value)
+            yield from _parameter_names(value)

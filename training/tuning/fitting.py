@@ -47,7 +47,7 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
 
     ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
-    job, start_time = job_with(task.job, trial.parameters), time.perf_counter()
+    job, start_time = override_parameters(task.job, trial.parameters), time.perf_counter()
     metric, best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
     history: list[tuple[int, float]] = []
 
@@ -79,7 +79,7 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
         return snapshot(state=FAILED, reason=reason.removeprefix(f"{job.name}: "))
 
 
-def job_with(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
+def override_parameters(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
     """Returns the job with overridden parameters, which may include its rounds and seed."""
     settings = {name: value for name, value in parameters.items() if name in SETTINGS}
     overrides = {name: value for name, value in parameters.items() if name not in SETTINGS}

@@ -18,7 +18,7 @@ from tondo.features.errors import Conflict, DamagedData
 from tondo.features.system.clock import Clock
 from tondo.training.tuning.trial import Trial
 
-_HINT = "Start a new search."
+_RESTART_HINT = "Start a new search."
 
 
 class Journal:
@@ -46,12 +46,12 @@ class Journal:
             for line in lines:
                 self._replay_line(line)
         except (ValueError, KeyError, TypeError) as error:
-            raise DamagedData(f"{path} contains an invalid line: {error}", _HINT) from None
+            raise DamagedData(f"{path} contains an invalid line: {error}", _RESTART_HINT) from None
         current = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
         if changed := [name for name in current if header.get(name) != current[name]]:
             raise Conflict(
                 f"the search cannot be resumed because these inputs changed: {', '.join(changed)}",
-                _HINT,
+                _RESTART_HINT,
             )
 
     def write(self, trial: Trial) -> None:

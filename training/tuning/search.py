@@ -11,7 +11,7 @@ from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.space import SETTINGS, Space
 
 GENERATIONS = 5
-_FIXED = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
+_IMMUTABLE_PARAMETERS = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
             "population based training cannot be combined with successive halving",
             "Remove --asha, or choose another --search.",
         )
-    if fixed := sorted(plan.space.keys() & {*_FIXED}):
+    if fixed := sorted(plan.space.keys() & {*_IMMUTABLE_PARAMETERS}):
         raise BadInput(
             f"{fixed[0]} cannot change during training, which population based training requires",
             "Tune this parameter with --search tpe or --search random.",

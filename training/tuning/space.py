@@ -15,7 +15,7 @@ from tondo.features.errors import BadInput
 from tondo.features.values.yaml_text import as_json, read_yaml_text
 
 _RANGE = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
-_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
+_SYNTAX_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
 SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 """Training settings that are not framework parameters."""
 _NEVER_SEARCHED = frozenset({"baselines", "train_until", "validate_until", "test_until"})
@@ -90,7 +90,7 @@ def read_space(texts: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, s
 
     Raises BadInput for an invalid or empty range.
     """
-    options = {name: _option(name, str(text)) for name, text in texts.items()}
+    options = {name: _parse_option(name, str(text)) for name, text in texts.items()}
     space = {name: option for name, option in options.items() if option is not None}
     return space, {name: str(text) for name, text in texts.items() if name not in space}
 
@@ -104,34 +104,36 @@ def boundary_settings(space: Space) -> list[dict[str, Any]]:
     ]
 
 
-def _option(name: str, text: str) -> Option | None:
+def _parse_option(name: str, text: str) -> Option | None:
     if name in _NEVER_SEARCHED:
         return None
     if ".." in text:
-        return _range(name, text)
+        return _parse_range(name, text)
     try:
         values = as_json(read_yaml_text(f"[{text}]"))
     except yaml.YAMLError:
-        raise BadInput(f"cannot read {name}={text}", _HINT) from None
+        raise BadInput(f"cannot read {name}={text}", _SYNTAX_HINT) from None
     return Choice(tuple(values)) if len(values) > 1 else None
 
 
-def _range(name: str, text: str) -> Range:
+def _parse_range(name: str, text: str) -> Range:
     match = _RANGE.fullmatch(text)
-    low, high = map(_number, match.groups()[:2]) if match else (None, None)
+    low, high = map(_parse_number, match.groups()[:2]) if match else (None, None)
     if match is None or low is None or high is None or match[3] not in (None, "log"):
-        raise BadInput(f"{name}={text} is not a range of numbers", _HINT)
+        raise BadInput(f"{name}={text} is not a range of numbers", _SYNTAX_HINT)
     if name in SETTINGS and not (isinstance(low, int) and isinstance(high, int)):
         raise BadInput(f"{name}={text} is not an integer range", "Use integers, such as 100..1000.")
     if low >= high:
-        raise BadInput(f"{name}={text} is an empty range", f"Put the lower bound first. {_HINT}")
+        raise BadInput(
+            f"{name}={text} is an empty range", f"Put the lower bound first. {_SYNTAX_HINT}"
+        )
     if match[3] and low <= 0:
         message = f"{name}={text} cannot start a log scale at {low}"
         raise BadInput(message, "Use a positive lower bound, or remove :log.")
     return Range(low, high, log=bool(match[3]))
 
 
-def _number(text: str) -> float | None:
+def _parse_number(text: str) -> float | None:
     for kind in (int, float):
         try:
             number = kind(text)

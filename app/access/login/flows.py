@@ -129,8 +129,10 @@ def run_device_flow(
         raise sign_in_error(grant)
     show(f"On any device, open {grant.get('verification_uri')}")
     show(f"and enter the code {grant['user_code']}")
-    interval_s = _seconds(grant.get("interval"), _POLL_INTERVAL_S)
-    deadline = clock.now() + int(_seconds(grant.get("expires_in"), _MAX_WAIT_S) * SECOND)
+    interval_s = _duration_or_default(grant.get("interval"), _POLL_INTERVAL_S)
+    deadline = clock.now() + int(
+        _duration_or_default(grant.get("expires_in"), _MAX_WAIT_S) * SECOND
+    )
     while clock.now() < deadline:
         wait(interval_s)
         response = client.post(
@@ -146,6 +148,6 @@ def run_device_flow(
     raise Unauthorized("the sign-in code expired before it was entered", "Run the command again.")
 
 
-def _seconds(value: object, default: float) -> float:
+def _duration_or_default(value: object, default: float) -> float:
     """Returns the provider's duration in seconds, or the default if it is out of range."""
     return value if isinstance(value, int | float) and 0 < value <= _MAX_WAIT_S else default

@@ -66,7 +66,7 @@ def sign_in(
             or (lambda page: show(f"Open this page in a browser on this machine:\n{page}")),
             port,
         )
-    with exclusive_file_lock(_folder() / "lock"):
+    with exclusive_file_lock(_sessions_folder() / "lock"):
         _save(_Session(url, config, tokens))
     return tokens.who
 
@@ -77,11 +77,13 @@ def bearer(url: str, clock: Clock = _CLOCK) -> str:
     Raises Unauthorized if the user is not signed in there.
     """
     url = address(url)
-    session = _read(url)
+    session = _load_session(url)
     if clock.now() < session.tokens.expires_at - MINUTE:
         return session.tokens.token
-    with exclusive_file_lock(_folder() / "lock"):  # most providers accept a refresh token only once
-        session = _read(url)  # another process may have renewed it
+    with exclusive_file_lock(
+        _sessions_folder() / "lock"
+    ):  # most providers accept a refresh token only once
+        session = _load_session(url)  # another process may have renewed it
         if clock.now() >= session.tokens.expires_at - MINUTE:
             session = _refresh(session, clock)
             _save(session)
@@ -94,21 +96,21 @@ def sign_out(url: str) -> None:
     Raises NotFound if the user is not signed in there.
     """
     url = address(url)
-    with exclusive_file_lock(_folder() / "lock"):
-        if not _file(url).exists():
+    with exclusive_file_lock(_sessions_folder() / "lock"):
+        if not _session_file(url).exists():
             others = ", ".join(signed_in()) or "no platform"
             raise NotFound(f"you are not signed in to {url}", f"You are signed in to {others}.")
         with suppress(TondoError):  # if revocation fails, the tokens still expire
-            session = _read(url)
+            session = _load_session(url)
             client, refresh_token = OidcClient(session.offer, _CLOCK), session.tokens.refresh_token
             if refresh_token and client.has("revocation_endpoint"):
                 client.post("revocation_endpoint", token=refresh_token)
-        _file(url).unlink()
+        _session_file(url).unlink()
 
 
 def signed_in() -> list[str]:
     """Returns the URLs of the platforms that the user is signed in to."""
-    return sorted(unquote(file.stem) for file in _folder().glob("*.json"))
+    return sorted(unquote(file.stem) for file in _sessions_folder().glob("*.json"))
 
 
 def _refresh(session: _Session, clock: Clock) -> _Session:
@@ -126,26 +128,26 @@ def _refresh(session: _Session, clock: Clock) -> _Session:
     return _Session(session.url, session.offer, tokens)
 
 
-def _folder() -> Path:
+def _sessions_folder() -> Path:
     return Path(typer.get_app_dir("tondo")) / "sign-ins"
 
 
-def _file(url: str) -> Path:
-    return _folder() / f"{quote(url, safe='')}.json"
+def _session_file(url: str) -> Path:
+    return _sessions_folder() / f"{quote(url, safe='')}.json"
 
 
-def _read(url: str) -> _Session:
+def _load_session(url: str) -> _Session:
     try:
-        data = json.loads(_file(url).read_text())
+        data = json.loads(_session_file(url).read_text())
         return _Session(url, SignOnConfig(**data["offer"]), Tokens(**data["tokens"]))
     except FileNotFoundError:
         raise Unauthorized(f"you are not signed in to {url}", _login_hint(url)) from None
     except (ValueError, TypeError, KeyError):
-        raise Unauthorized(f"{_file(url)} is damaged", _login_hint(url)) from None
+        raise Unauthorized(f"{_session_file(url)} is damaged", _login_hint(url)) from None
 
 
 def _save(session: _Session) -> None:
-    write_private(_file(session.url), json.dumps(asdict(session), indent=1))
+    write_private(_session_file(session.url), json.dumps(asdict(session), indent=1))
 
 
 def _login_hint(url: str) -> str:

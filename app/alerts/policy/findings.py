@@ -12,7 +12,13 @@ from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.version_facts import AlertKind
 from tondo.app.check_failures import Unknown
 from tondo.app.row_values import without_row_values
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, budget_usage, is_spent
+from tondo.app.slo.policy.service_levels import (
+    RECENT,
+    WINDOW,
+    Counts,
+    budget_usage,
+    is_budget_exhausted,
+)
 from tondo.features.durations import DAY, MINUTE
 
 FAST_BURN_RATE = 14.4
@@ -31,7 +37,7 @@ PAUSES: Mapping[str, int] = {
     "spent": DAY,
 }
 """The ``Alert.pause`` (µs) for each alert kind that is prone to flapping."""
-NOT_YET = "no result yet"
+NO_RESULT_YET = "no result yet"
 """The reason reported until a check finishes for the first time."""
 
 
@@ -106,7 +112,7 @@ def budget_alerts(
             text = f"{slow_responses} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
         total = month.get(model, Counts())
-        if is_spent(total, target):
+        if is_budget_exhausted(total, target):
             text = (
                 f"the error budget is spent: {total.failed:,} of {total.requests:,} requests in "
                 f"{WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"

@@ -48,7 +48,7 @@ class ComponentProblems:
     services: str | Unknown = ""
 
 
-def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
+def streaming_sources(resources: Iterable[Resource]) -> dict[str, Resource]:
     """Returns the streaming sources by stream name."""
     sources = (each for each in resources if each.kind == "Source")
     return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
@@ -71,7 +71,7 @@ def component_findings(problems: ComponentProblems) -> dict[OutageKind, list[Fin
 def stream_findings(
     problems: ComponentProblems, sources: Mapping[str, Resource]
 ) -> Iterator[Finding]:
-    """Yields an alert for each stalled stream. ``sources`` comes from ``streams_in``.
+    """Yields an alert for each stalled stream. ``sources`` comes from ``streaming_sources``.
 
     Streams depend on the online store, so their state is unknown while it is down.
     """

@@ -13,7 +13,7 @@ from tondo.app.alerts.policy.outages import (
     ComponentProblems,
     component_findings,
     stream_findings,
-    streams_in,
+    streaming_sources,
 )
 from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.automation_alerts import (
@@ -25,12 +25,12 @@ from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTimi
 from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
-from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_states
+from tondo.app.alerts.service.delivery import AlertDispatcher, alert_payload, delivery_states
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.platform_parts import PARTS
-from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.control.client import control
@@ -64,7 +64,7 @@ class Alerting:
         self._catalog = catalog
         self._home = platform.home
         self._levels = SloLedger(platform.home.levels)
-        self._book = AlertStore(platform.home.alerts)
+        self._alert_store = AlertStore(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
         # These read the lake or query the replicas, which the control loop must not wait for.
         slow_checks: dict[str, Check] = {
@@ -77,7 +77,7 @@ class Alerting:
             name: BackgroundCheck(partial(_run, check), self._clock, _DATA_TIMING)
             for name, check in slow_checks.items()
         }
-        self.delivery = Delivery(platform)
+        self.delivery = AlertDispatcher(platform)
 
     def __call__(self) -> None:
         """Runs the model and data checks, and records their alerts."""
@@ -93,7 +93,7 @@ class Alerting:
             "job": partial(job_alerts, self._home),
             **{name: partial(self._latest_findings, name) for name in self._background},
         }
-        self._record_findings({name: _findings(check) for name, check in checks.items()})
+        self._record_findings({name: _run_check_safely(check) for name, check in checks.items()})
         self._ledger.save(checked_at=now)
 
     def record_outages(self, find_problems: Callable[[], ComponentProblems]) -> None:
@@ -103,18 +103,20 @@ class Alerting:
         def streams() -> Iterable[Finding]:
             # Reading thousands of sources every few seconds would take time from other work.
             sources = self._catalog.resources("Source") if problems.streams else ()
-            return stream_findings(problems, streams_in(sources))
+            return stream_findings(problems, streaming_sources(sources))
 
         by_kind = {str(kind): findings for kind, findings in component_findings(problems).items()}
-        self._record_findings({**by_kind, "stream": _findings(streams)})
+        self._record_findings({**by_kind, "stream": _run_check_safely(streams)})
         self._ledger.save()
 
-    def note_chore(self, name: str, error: Exception | None) -> None:
+    def record_task_outcome(self, name: str, error: Exception | None) -> None:
         """Records a background task's outcome. Persistent failures raise an alert."""
         self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
 
     def _check_serving(self, now: int) -> Iterable[Finding]:
-        training = {run.resource.spec["model"] for run in self._catalog.in_phase("Run", *OPEN)}
+        training = {
+            run.resource.spec["model"] for run in self._catalog.in_phase("Run", *ACTIVE_PHASES)
+        }
         return unserved_alerts(self._catalog.list("Deployment"), training, self._started, now)
 
     def _check_budgets(self, now: int) -> Iterable[Finding]:
@@ -143,7 +145,7 @@ class Alerting:
             for kind in _KINDS.get(check, (check,)):
                 unknown[kind] = {each.resource for each in unknowns}
         alerts += [*self._undecided_alerts(unknown, alerts, now), *self._ledger.alerts()]
-        self._book.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
+        self._alert_store.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
         if has_receiver:
             self.delivery.start()
 
@@ -156,7 +158,7 @@ class Alerting:
         decided = {(alert.resource, str(alert.kind)) for alert in current}
         return [
             _as_alert(record)
-            for record in self._book.read(now)[0]
+            for record in self._alert_store.read(now)[0]
             if record.ended is None
             and unknown.get(record.kind, set()) & {"", record.resource}
             and (record.resource, record.kind) not in decided
@@ -176,7 +178,7 @@ def _run(check: Check) -> list[Finding]:
     return list(check())
 
 
-def _findings(check: Check) -> list[Finding]:
+def _run_check_safely(check: Check) -> list[Finding]:
     """Runs a check, catching any error so that the other checks still run."""
     try:
         return _run(check)
@@ -196,7 +198,7 @@ def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     states = delivery_states(home, alerts, silenced)
     return [
         {
-            **alert_data(alert),
+            **alert_payload(alert),
             "text": alert.text,
             "ended": None if alert.ended is None else format_time(alert.ended),
             "delivery": states[alert.id],
@@ -213,7 +215,7 @@ def silence_alerts(platform: Platform, resource: str, length: int, reason: str) 
     if resource not in PARTS:
         kind, _, name = resource.partition("/")
         with platform.catalog() as catalog:
-            resource = catalog.get(kind_of(kind), name).resource.address
+            resource = catalog.get(parse_kind(kind), name).resource.address
     until = platform.clock.now() + length
     expiry = format_time(until)
     AlertStore(platform.home.alerts).silence(resource, Silence(until, reason, whoami()))

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, message_of
+from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, run_message
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home
@@ -20,7 +20,7 @@ _GRACE_PERIOD = MINUTE
 """A schedule retries on every poll, so an error must last this long to raise an alert."""
 
 
-class _Failure(NamedTuple):
+class _TrainingFailure(NamedTuple):
     """A failed automatic training run, its start time (UTC µs) and its schedule or rule."""
 
     at: int
@@ -38,7 +38,7 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
     failures = [*_failed_runs(catalog, triggers), *_failed_starts(triggers)]
     failures.sort(key=lambda failure: failure.at)
     latest = {(each.starter.resource.address, each.family): each for each in failures}
-    by_resource: dict[str, list[_Failure]] = {}
+    by_resource: dict[str, list[_TrainingFailure]] = {}
     for failure in latest.values():
         family = catalog.find("ModelFamily", failure.family)
         if family is not None and not _has_recovered(catalog, failure):
@@ -75,18 +75,20 @@ def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
             yield finding
 
 
-def _failed_runs(catalog: Catalog, triggers: dict[str, StoredResource]) -> Iterator[_Failure]:
+def _failed_runs(
+    catalog: Catalog, triggers: dict[str, StoredResource]
+) -> Iterator[_TrainingFailure]:
     for run in catalog.in_phase("Run", FAILED):
         trigger = triggers.get(str(run.status.detail.get("by")))
         if trigger is not None and run.created_at >= trigger.created_at:
             family, trigger_address = run.resource.spec["model"], trigger.resource.address
-            text = f"training of {family} (started by {trigger_address}) failed: {message_of(run)}"
+            text = f"training of {family} (started by {trigger_address}) failed: {run_message(run)}"
             hint = f"For details: tondo runs show {run.resource.name}"
             hint += f"; to train again: tondo train {family}"
-            yield _Failure(run.created_at, trigger, family, text, hint)
+            yield _TrainingFailure(run.created_at, trigger, family, text, hint)
 
 
-def _failed_starts(triggers: dict[str, StoredResource]) -> Iterator[_Failure]:
+def _failed_starts(triggers: dict[str, StoredResource]) -> Iterator[_TrainingFailure]:
     """Yields a failure for each rule that could not start its training run."""
     for address, rule in triggers.items():
         condition = rule.status.condition(ACTED)
@@ -96,10 +98,10 @@ def _failed_starts(triggers: dict[str, StoredResource]) -> Iterator[_Failure]:
             version, _, reason = condition.message.partition(": ")
             family = version.rpartition(":")[0]
             text = f"{address} could not start training {family}: {reason}"
-            yield _Failure(condition.at, rule, family, text, f"Run: tondo train {family}")
+            yield _TrainingFailure(condition.at, rule, family, text, f"Run: tondo train {family}")
 
 
-def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
+def _has_recovered(catalog: Catalog, failure: _TrainingFailure) -> bool:
     """Returns whether a later run of the family succeeded, regardless of who started it."""
     return any(
         run.status.phase == UNCHANGED

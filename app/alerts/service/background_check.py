@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from tondo.app.alerts.policy.findings import NOT_YET
+from tondo.app.alerts.policy.findings import NO_RESULT_YET
 from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.retries import backoff
 from tondo.features.durations import SECOND, duration
@@ -38,9 +38,9 @@ class BackgroundCheck(Generic[T]):
 
     def __init__(self, check: Callable[[], T], clock: Clock, timing: CheckTiming) -> None:
         self._check, self._clock, self._timing = check, clock, timing
-        self.result: T | Unknown = Unknown(why=NOT_YET)
+        self.result: T | Unknown = Unknown(why=NO_RESULT_YET)
         self._threads: list[threading.Thread] = []
-        self._began = self._due = self._failures = self._attempts = self._reported = 0
+        self._started_at = self._due = self._failures = self._attempts = self._reported = 0
         self._is_running = False
         self._lock = threading.Lock()
 
@@ -48,11 +48,11 @@ class BackgroundCheck(Generic[T]):
         """Starts an attempt if one is due, and returns its thread."""
         now = self._clock.now()
         with self._lock:
-            if self._is_running and now - self._began >= self._timing.timeout:
+            if self._is_running and now - self._started_at >= self._timing.timeout:
                 reason = f"it did not finish within {duration(self._timing.timeout)}"
                 self._record(Unknown(why=reason), now)
             self._threads = [thread for thread in self._threads if thread.is_alive()]
-            is_early = self._began <= now < self._due  # unless the clock was set back
+            is_early = self._started_at <= now < self._due  # unless the clock was set back
             if self._is_running or is_early or len(self._threads) >= _MAX_THREADS:
                 return None
             self._attempts += 1
@@ -60,7 +60,7 @@ class BackgroundCheck(Generic[T]):
                 target=self._attempt, args=(self._attempts,), name="tondo:check", daemon=True
             )
             thread.start()
-            self._began, self._is_running = now, True
+            self._started_at, self._is_running = now, True
             self._threads.append(thread)
             return thread
 
@@ -83,7 +83,7 @@ class BackgroundCheck(Generic[T]):
             pause = backoff(self._failures, shortest, longest)
             self._failures += 1
         else:
-            pause = min(max(_PAUSE_FACTOR * (now - self._began), shortest), longest)
+            pause = min(max(_PAUSE_FACTOR * (now - self._started_at), shortest), longest)
             self._failures = 0
         self.result, self._due, self._is_running = result, now + pause, False
 

@@ -90,7 +90,7 @@ class AlertStore:
         """
         current = {(alert.resource, str(alert.kind), alert.version): alert for alert in alerts}
         with transaction(self.path, _SCHEMA) as db:
-            records = (each for each in _alerts(db, "ORDER BY id") if each.kind in kinds)
+            records = (each for each in _select_alerts(db, "ORDER BY id") if each.kind in kinds)
             last = {(each.resource, each.kind, each.version): each for each in records}
             for key, alert in current.items():
                 existing = last.get(key)
@@ -137,13 +137,13 @@ class AlertStore:
     def after(self, id: int, limit: int) -> list[StoredAlert]:
         """Returns up to ``limit`` alerts after the given id, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
-            return _alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
+            return _select_alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
 
     def due(self, now: int) -> list[StoredAlert]:
         """Returns the alerts that are due for delivery, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
             silenced = _active_silences(db, now)
-            due = _alerts(db, "WHERE due <= ? ORDER BY id", now)
+            due = _select_alerts(db, "WHERE due <= ? ORDER BY id", now)
             return [alert for alert in due if alert.resource not in silenced]
 
     def mark_queued(self, alerts: Iterable[StoredAlert]) -> None:
@@ -171,10 +171,10 @@ class AlertStore:
         if not self.path.exists():
             return [], {}
         with transaction(self.path, _SCHEMA) as db:
-            return _alerts(db, "ORDER BY id DESC"), _active_silences(db, now)
+            return _select_alerts(db, "ORDER BY id DESC"), _active_silences(db, now)
 
 
-def _alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[StoredAlert]:
+def _select_alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[StoredAlert]:
     return [
         StoredAlert(*row) for row in db.execute(f"SELECT {_COLUMNS} FROM alerts {clause}", values)
     ]

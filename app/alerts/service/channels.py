@@ -23,7 +23,7 @@ from tondo.app.alerts.results import AlertMessage
 
 SIGNATURE = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0
-_BAD_CONTENT = (400, 413, 422)
+_NON_RETRYABLE_STATUSES = (400, 413, 422)
 """Status codes for an invalid message. Retrying it would block later messages forever."""
 _OPEN_ALERT_TTL = timedelta(days=3650)
 """A far-future expiry, so that Alertmanager does not auto-resolve alerts while Tondo is down."""
@@ -61,14 +61,14 @@ def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> 
     _post(url, alert, headers)
 
 
-def to_slack(url: SplitResult, alert: AlertMessage) -> None:
+def send_to_slack(url: SplitResult, alert: AlertMessage) -> None:
     """Posts the alert to a Slack incoming webhook."""
     prefix = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
     hint = f"\n{alert['hint']}" if alert["hint"] else ""
     _post(url, {"text": escape(f"{prefix} {alert['text']}{hint}", quote=False)})
 
 
-def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
+def send_to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
     """Posts the alert to the PagerDuty Events API, using the URL's ``routing_key``."""
     event = {
         "routing_key": parameters(url)["routing_key"][0],
@@ -85,13 +85,13 @@ def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
     _post(url._replace(query=""), event)
 
 
-def to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
+def send_to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
     """Posts alerts to Alertmanager in a single request."""
     api = url._replace(path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts")
-    _post(api, [_for_alertmanager(alert) for alert in alerts])
+    _post(api, [_alertmanager_payload(alert) for alert in alerts])
 
 
-def _for_alertmanager(alert: AlertMessage) -> dict[str, Any]:
+def _alertmanager_payload(alert: AlertMessage) -> dict[str, Any]:
     if _is_resolved(alert):
         end = alert["ended"]
     elif alert.get("notice"):
@@ -107,7 +107,7 @@ def _for_alertmanager(alert: AlertMessage) -> dict[str, Any]:
     }
 
 
-def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
+def send_email(url: SplitResult, alert: AlertMessage) -> None:
     """Emails the alert using ``?from=…&to=…``. A password is sent only over verified TLS."""
     host, port, context = url.hostname or "", url.port or 0, ssl.create_default_context()
     if url.scheme == "smtps":
@@ -125,7 +125,7 @@ def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
             )
         if url.username:
             server.login(unquote(url.username), unquote(url.password or ""))
-        refused = server.send_message(_mail(parameters(url), alert))
+        refused = server.send_message(_build_email(parameters(url), alert))
     if refused:
         # The other recipients have the mail, and would get it again with every retry.
         is_final = all(code >= 500 for code, _ in refused.values())
@@ -133,7 +133,7 @@ def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
         raise error(f"the server refused {', '.join(refused)}")
 
 
-def _mail(addresses: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
+def _build_email(addresses: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
     subject = f"{'Ended: ' if _is_resolved(alert) else ''}{alert['text']}"
     mail = EmailMessage()
     mail["From"], mail["To"] = addresses["from"][0], ", ".join(addresses["to"])
@@ -165,5 +165,5 @@ def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None)
         verify=ssl.create_default_context(),  # the system's CA certificates, as for mail
     ) as response:
         if not response.is_success:
-            error = Rejected if response.status_code in _BAD_CONTENT else DeliveryError
+            error = Rejected if response.status_code in _NON_RETRYABLE_STATUSES else DeliveryError
             raise error(f"responded with status {response.status_code}")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.alerts.policy.findings import NOT_YET, Alert
+from tondo.app.alerts.policy.findings import NO_RESULT_YET, Alert
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.jobs.files import write_json_atomically
@@ -42,7 +42,7 @@ _CHECK_SUBJECTS: Mapping[str, str] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class CheckGap:
     """A period during which a check produced no result.
 
     An empty ``resource`` means all resources. ``since`` is the start time (UTC µs), and ``lasted``
@@ -78,15 +78,15 @@ class Gap:
     def is_overdue(self) -> bool:
         """Whether the gap has lasted long enough to raise an alert."""
         return self.lasted >= (
-            _FIRST_RESULT_TIMEOUT if self.why == NOT_YET else FAILURE_GRACE_PERIOD
+            _FIRST_RESULT_TIMEOUT if self.why == NO_RESULT_YET else FAILURE_GRACE_PERIOD
         )
 
 
-def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
+def read_checks(path: Path) -> tuple[int | None, list[CheckGap]]:
     """Returns the time of the last check run (UTC µs) and the open coverage gaps."""
     try:
         data = orjson.loads(path.read_bytes())
-        return data["at"], [Gap(**each) for each in data["gaps"]]
+        return data["at"], [CheckGap(**each) for each in data["gaps"]]
     except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by a power failure
         return None, []
 
@@ -97,7 +97,7 @@ class CheckLedger:
     def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
         self._path, self._exists = path, exists
         self._at, gaps = read_checks(path)
-        self._gaps: dict[str, dict[str, Gap]] = {}
+        self._gaps: dict[str, dict[str, CheckGap]] = {}
         for gap in gaps:
             self._gaps.setdefault(gap.check, {})[gap.resource] = gap
         self._updated: dict[str, int] = {}
@@ -120,9 +120,11 @@ class CheckLedger:
         }
         for address, reason in reasons.items():
             old_gap = old_gaps.get(address)
-            if old_gap is None or (old_gap.why == NOT_YET != reason and not old_gap.is_overdue):
-                gaps[address] = Gap(check, address, reason, now)
-            elif reason == NOT_YET != old_gap.why:
+            if old_gap is None or (
+                old_gap.why == NO_RESULT_YET != reason and not old_gap.is_overdue
+            ):
+                gaps[address] = CheckGap(check, address, reason, now)
+            elif reason == NO_RESULT_YET != old_gap.why:
                 gaps[address] = old_gap
             else:
                 gaps[address] = replace(old_gap, why=reason, lasted=old_gap.lasted + elapsed)
@@ -131,8 +133,8 @@ class CheckLedger:
 
     def alerts(self) -> Iterator[Alert]:
         """Yields an alert for each resource whose checks keep failing."""
-        overdue: dict[str, list[Gap]] = {}
-        for gap in self._all():
+        overdue: dict[str, list[CheckGap]] = {}
+        for gap in self._all_gaps():
             if gap.is_overdue:
                 overdue.setdefault(gap.subject, []).append(gap)
         for address, gaps in overdue.items():
@@ -145,9 +147,9 @@ class CheckLedger:
         self._at = self._at if checked_at is None else checked_at
         self._path.parent.mkdir(parents=True, exist_ok=True)
         write_json_atomically(
-            self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all()]}
+            self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all_gaps()]}
         )
         self._is_changed = False
 
-    def _all(self) -> list[Gap]:
+    def _all_gaps(self) -> list[CheckGap]:
         return [gap for _, gaps in sorted(self._gaps.items()) for gap in gaps.values()]

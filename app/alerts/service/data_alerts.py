@@ -11,7 +11,7 @@ from tondo.app.catalog.specs import Slo
 from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.errors import DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.freshness import freshness_of
+from tondo.app.monitoring.service.freshness import check_freshness
 from tondo.app.monitoring.service.regular_checks import failed_attempts
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.features.definitions.library import resolve
@@ -67,7 +67,7 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
             source.at is not None or source.table in tables,
         )
         try:
-            if has_table and not freshness_of(lake, [source], now, max_age)[0].stale:
+            if has_table and not check_freshness(lake, [source], now, max_age)[0].stale:
                 continue
         except Exception as error:
             yield failure_of(error, address)

@@ -10,13 +10,13 @@ from threading import Thread
 from tondo.app.alerts.results import AlertMessage
 from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
 from tondo.app.alerts.service.channels import PartlyDelivered, Rejected
-from tondo.app.alerts.service.outbox import Message, Outbox
+from tondo.app.alerts.service.outbox import Outbox, OutboxMessage
 from tondo.app.alerts.service.receivers import (
     UNREADABLE,
     Receiver,
     describe_failure,
+    load_valid_receivers,
     read_receivers,
-    receivers_of,
     try_send,
 )
 from tondo.app.errors import Conflict, Unavailable
@@ -28,7 +28,7 @@ from tondo.features.durations import DAY, MINUTE
 from tondo.features.system.clock import Clock
 
 _log = logging.getLogger("tondo.control")
-_REPEAT_EVERY = MINUTE
+_RESEND_INTERVAL = MINUTE
 _PARTIAL_RETRIES = 5
 """Maximum retries after a partial email delivery.
 
@@ -37,13 +37,13 @@ recipients are blocked during that time.
 """
 
 
-class Delivery:
+class AlertDispatcher:
     """Sends alerts in the background, so that the control loop never waits for a receiver."""
 
     def __init__(self, platform: Platform) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
-        self._book = AlertStore(platform.home.alerts)
+        self._alert_store = AlertStore(platform.home.alerts)
         self._outbox = Outbox(platform.home.outbox)
         self._threads: dict[str, Thread] = {}
         self._keys: set[str] | None = None
@@ -54,13 +54,13 @@ class Delivery:
         """Queues the changed alerts, and starts sending to each idle receiver."""
         now, receivers = self._clock.now(), read_receivers(self._settings)
         self._update_receivers({receiver.key for receiver in receivers}, now)
-        if due_alerts := self._book.due(now):
-            self._outbox.add(map(alert_data, due_alerts), now)
-            self._book.mark_queued(due_alerts)
+        if due_alerts := self._alert_store.due(now):
+            self._outbox.add(map(alert_payload, due_alerts), now)
+            self._alert_store.mark_queued(due_alerts)
         pending_keys = {message.receiver for message in self._outbox.due(now)}
         for receiver in receivers:
             thread = self._threads.get(receiver.key)
-            has_work = receiver.key in pending_keys or self._needs_repeat(receiver)
+            has_work = receiver.key in pending_keys or self._needs_resend(receiver)
             if has_work and (thread is None or not thread.is_alive()):
                 thread = Thread(target=self._send_pending, args=[receiver], name="tondo:alerts")
                 thread.daemon = True
@@ -68,7 +68,7 @@ class Delivery:
                 thread.start()
         if now >= self._next_cleanup:
             self._next_cleanup = now + DAY
-            self._outbox.keep_only({_public_id(alert) for alert in self._book.read(now)[0]})
+            self._outbox.keep_only({_public_id(alert) for alert in self._alert_store.read(now)[0]})
 
     def wait(self) -> None:
         """Waits for in-flight deliveries to finish."""
@@ -80,9 +80,9 @@ class Delivery:
         if keys != self._keys:
             # If the receivers file is unreadable, keep queuing for the previous receivers.
             self._outbox.set_receivers(keys, keep_others=UNREADABLE in keys)
-            alerts, _ = self._book.read(now)
+            alerts, _ = self._alert_store.read(now)
             open_alerts = [alert for alert in alerts if alert.ended is None and alert.is_delivered]
-            self._outbox.add(map(alert_data, reversed(open_alerts)), now, only_new=True)
+            self._outbox.add(map(alert_payload, reversed(open_alerts)), now, only_new=True)
             self._keys = keys
 
     def _send_pending(self, receiver: Receiver) -> None:
@@ -94,19 +94,19 @@ class Delivery:
             for message in messages:
                 attempted.add(message.id)
                 self._send(receiver, message)
-        if self._needs_repeat(receiver):
-            self._repeat(receiver)
+        if self._needs_resend(receiver):
+            self._resend_open_alerts(receiver)
 
-    def _due_messages(self, receiver: Receiver) -> list[Message]:
+    def _due_messages(self, receiver: Receiver) -> list[OutboxMessage]:
         now = self._clock.now()
-        silenced = self._book.silences(now)
+        silenced = self._alert_store.silences(now)
         return [
             message
             for message in self._outbox.due(now)
             if message.receiver == receiver.key and message.data["resource"] not in silenced
         ]
 
-    def _send(self, receiver: Receiver, message: Message) -> None:
+    def _send(self, receiver: Receiver, message: OutboxMessage) -> None:
         problem, retry = "", False
         try:
             receiver.send(message.data)
@@ -117,18 +117,18 @@ class Delivery:
             _log.warning("an alert for %s was not delivered: %s", message.data["resource"], problem)
         self._outbox.record(message, problem, self._clock.now(), retry=retry)
 
-    def _needs_repeat(self, receiver: Receiver) -> bool:
+    def _needs_resend(self, receiver: Receiver) -> bool:
         due = self._next_repeat.get(receiver.key, 0)
         return receiver.repeat is not None and self._clock.now() >= due
 
-    def _repeat(self, receiver: Receiver) -> None:
+    def _resend_open_alerts(self, receiver: Receiver) -> None:
         """Resends open alerts, because Alertmanager does not persist them across restarts."""
         assert receiver.repeat is not None
         now = self._clock.now()
-        self._next_repeat[receiver.key] = now + _REPEAT_EVERY
-        alerts, silenced = self._book.read(now)
+        self._next_repeat[receiver.key] = now + _RESEND_INTERVAL
+        alerts, silenced = self._alert_store.read(now)
         open_alerts = [
-            alert_data(alert)
+            alert_payload(alert)
             for alert in alerts
             if alert.ended is None and alert.is_delivered and alert.resource not in silenced
         ]
@@ -139,7 +139,7 @@ class Delivery:
             _log.warning("open alerts could not be resent: %s", describe_failure(receiver, error))
 
 
-def alert_data(alert: StoredAlert) -> AlertMessage:
+def alert_payload(alert: StoredAlert) -> AlertMessage:
     """Returns the webhook payload for an alert.
 
     The ``id`` stays the same across updates and the resolution. A ``notice`` reports a single
@@ -168,16 +168,20 @@ def delivery_states(
     home: Home, alerts: Iterable[StoredAlert], silenced: Mapping[str, Silence]
 ) -> dict[int, str]:
     """Returns a description of each alert's delivery state, by alert id."""
-    undelivered = defaultdict[str, list[Message]](list)
+    undelivered = defaultdict[str, list[OutboxMessage]](list)
     for message in Outbox(home.outbox).undelivered():
         undelivered[message.data["id"]].append(message)
     return {
-        alert.id: _state(alert, undelivered[_public_id(alert)], silenced.get(alert.resource))
+        alert.id: _describe_delivery(
+            alert, undelivered[_public_id(alert)], silenced.get(alert.resource)
+        )
         for alert in alerts
     }
 
 
-def _state(alert: StoredAlert, undelivered: Sequence[Message], silence: Silence | None) -> str:
+def _describe_delivery(
+    alert: StoredAlert, undelivered: Sequence[OutboxMessage], silence: Silence | None
+) -> str:
     problems = "; ".join(dict.fromkeys(each.problem for each in undelivered if each.problem))
     if alert.due is None and all(message.due is None for message in undelivered):
         if problems:
@@ -189,9 +193,9 @@ def _state(alert: StoredAlert, undelivered: Sequence[Message], silence: Silence 
     return f"will retry: {problems}" if problems else "waiting"
 
 
-def send_test(clock: Clock, settings: Settings) -> None:
+def send_test_alert(clock: Clock, settings: Settings) -> None:
     """Sends a test alert and its resolution to all receivers. Raises Unavailable on failure."""
-    receivers = receivers_of(settings.alerts)
+    receivers = load_valid_receivers(settings.alerts)
     if not receivers:
         hint = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
         raise Conflict("no alert receiver is configured", hint)

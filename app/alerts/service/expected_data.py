@@ -27,7 +27,7 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
     lake, now = platform.lake(), platform.clock.now()
     for resource, source in monitored_sources:
         try:
-            problems = [*_problems(lake, source, now)]
+            problems = [*_find_violations(lake, source, now)]
         except Exception as error:
             yield failure_of(error, resource.address)
             continue
@@ -38,7 +38,7 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
             yield Alert(resource.address, "data", f"{'; '.join(problems)}{owner}", hint)
 
 
-def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
+def _find_violations(lake: Lake, source: Source, now: int) -> Iterator[str]:
     expect = source.expect
     snapshots = _snapshots(lake, source.table)
     if not isinstance(expect, Expect) or not snapshots:

@@ -47,17 +47,19 @@ class FallbackCheck:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._answers: dict[str, _ResponseCounts] = {}
+        self._response_counts: dict[str, _ResponseCounts] = {}
 
     def __call__(self) -> Iterator[Finding]:
         """Polls the replicas. A model without enough new requests keeps its last result."""
         with self._platform.catalog() as catalog:
             deployments = [each for each in catalog.resources("Deployment") if _has_fallback(each)]
         models = served_models(deployments)
-        self._answers = {model: self._answers.get(model, _ResponseCounts()) for model in models}
-        self._add(take_counts(self._platform) if models else ())
+        self._response_counts = {
+            model: self._response_counts.get(model, _ResponseCounts()) for model in models
+        }
+        self._add_counts(take_counts(self._platform) if models else ())
         for model, deployment in models.items():
-            usage, address = self._answers[model], deployment.address
+            usage, address = self._response_counts[model], deployment.address
             usage.judge()
             if usage.problem is None:
                 yield Unknown(address)
@@ -65,10 +67,10 @@ class FallbackCheck:
                 hint = f"Run: tondo why {address}"
                 yield Alert(address, "fallback", usage.problem, hint, pause=PAUSES["fallback"])
 
-    def _add(self, replicas: Iterable[FallbackUse]) -> None:
+    def _add_counts(self, replicas: Iterable[FallbackUse]) -> None:
         for counts in replicas:
-            for model in counts.keys() & self._answers.keys():
-                usage, (primary, fallbacks, reason) = self._answers[model], counts[model]
+            for model in counts.keys() & self._response_counts.keys():
+                usage, (primary, fallbacks, reason) = self._response_counts[model], counts[model]
                 usage.total += primary + fallbacks
                 usage.fallbacks += fallbacks
                 usage.reason = reason or usage.reason

@@ -8,8 +8,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from tondo.app.alerts.policy.findings import NOT_YET
-from tondo.app.alerts.policy.outages import ComponentProblems, streams_in
+from tondo.app.alerts.policy.findings import NO_RESULT_YET
+from tondo.app.alerts.policy.outages import ComponentProblems, streaming_sources
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.check_failures import Unknown
@@ -25,15 +25,15 @@ from tondo.serving.on_ray import unhealthy
 
 _WORKER_TIMEOUT = 5 * SECOND
 """A stream worker that has not responded for this long is considered down."""
-_WORKER_STARTUP = MINUTE
+_WORKER_STARTUP_GRACE = MINUTE
 """Startup grace period for a new stream worker."""
-_PROXY_STARTUP = 3 * MINUTE
+_PROXY_STARTUP_GRACE = 3 * MINUTE
 """Startup grace period for the HTTP proxy."""
-_PROXY_TIMEOUT_S, _HEALTH = 5.0, "/-/healthz"
+_PROXY_TIMEOUT_S, _HEALTH_PATH = 5.0, "/-/healthz"
 _TIMING = CheckTiming(shortest=0, longest=0, timeout=MINUTE)
 
 
-class Outages:
+class OutageDetector:
     """Checks each component in a separate thread, because a failed component often hangs.
 
     ``tables`` are the tables published to an external catalog.
@@ -47,10 +47,10 @@ class Outages:
         self._silent_since: dict[str, int] = {}
         self._workers: tuple[str, list[str]] | None = None
         checks: Mapping[str, Callable[[], Any]] = {
-            "store": self._store,
+            "store": self._check_store,
             "predictors": unhealthy,
-            "streams": self._streams,
-            "catalog": self._catalog,
+            "streams": self._check_streams,
+            "catalog": self._check_catalog,
             "door": self._check_proxy,
             "disk": self._check_disk,
             "services": ServiceCheck(platform),
@@ -65,29 +65,32 @@ class Outages:
         results: dict[str, Any] = {name: check.result for name, check in self._checks.items()}
         return ComponentProblems(**results)
 
-    def _catalog(self) -> str | Unknown:
+    def _check_catalog(self) -> str | Unknown:
         """Returns why the external catalog is out of date, or "" if it is current."""
         if self.tables is None:
             return ""
-        return self.tables.problem() if self.tables.has_run else Unknown(why=NOT_YET)
+        return self.tables.problem() if self.tables.has_run else Unknown(why=NO_RESULT_YET)
 
     def _check_proxy(self) -> str | Unknown:
         """Returns why the HTTP proxy is not responding, or "" if it is healthy."""
         cluster = self.platform.cluster()
         if cluster is None:
-            return Unknown(why=NOT_YET)
+            return Unknown(why=NO_RESULT_YET)
         if not cluster.http:
             return ""
         url = urlsplit(cluster.http)
         connection = HTTPConnection(url.hostname or "", url.port, timeout=_PROXY_TIMEOUT_S)
         try:
-            connection.request("GET", _HEALTH)
+            connection.request("GET", _HEALTH_PATH)
             connection.getresponse().read()
             self._proxy_was_up = True
         except (OSError, HTTPException) as error:
             started = int(cluster.started_at * SECOND) or self._started
-            if not self._proxy_was_up and self.platform.clock.now() - started < _PROXY_STARTUP:
-                return Unknown(why=NOT_YET)
+            if (
+                not self._proxy_was_up
+                and self.platform.clock.now() - started < _PROXY_STARTUP_GRACE
+            ):
+                return Unknown(why=NO_RESULT_YET)
             return f"{cluster.http} is not responding: {error or type(error).__name__}"
         finally:
             connection.close()
@@ -99,7 +102,7 @@ class Outages:
         is_low = shutil.disk_usage(root).free < MIN_FREE_BYTES
         return f"less than {MIN_FREE_BYTES / 2**30:g} GiB are free in {root}" if is_low else ""
 
-    def _store(self) -> str:
+    def _check_store(self) -> str:
         """Returns the online store's error, if any. An embedded store needs no check."""
         if self.platform.settings.online.store == "embedded":
             return ""
@@ -109,7 +112,7 @@ class Outages:
             return error.what
         return ""
 
-    def _streams(self) -> Mapping[str, str | Unknown]:
+    def _check_streams(self) -> Mapping[str, str | Unknown]:
         """Returns the problem with each stalled stream, by stream name."""
         names, running = self._desired_workers(), frozenset(running_workers())
         health, now = worker_health(running.intersection(names)), self.platform.clock.now()
@@ -129,8 +132,10 @@ class Outages:
             if status.get("is_starting")
         }
         for name, since in self._silent_since.items():
-            if now - since <= (_WORKER_TIMEOUT if name in self._responsive else _WORKER_STARTUP):
-                streams[name.split(":")[2]] = Unknown(why=NOT_YET)
+            if now - since <= (
+                _WORKER_TIMEOUT if name in self._responsive else _WORKER_STARTUP_GRACE
+            ):
+                streams[name.split(":")[2]] = Unknown(why=NO_RESULT_YET)
             else:
                 problems[name] = "is not responding" if name in running else "is not running"
         for name, reason in sorted(problems.items()):
@@ -142,7 +147,9 @@ class Outages:
         with self.platform.catalog() as catalog:
             revision = catalog.revision()
             if self._workers is None or self._workers[0] != revision:
-                sources = (r.definition for r in streams_in(catalog.resources("Source")).values())
+                sources = (
+                    r.definition for r in streaming_sources(catalog.resources("Source")).values()
+                )
                 names = [n for s in sources if isinstance(s, Source) for n in stream_actors(s)]
                 self._workers = revision, names
         return self._workers[1]

@@ -14,7 +14,7 @@ from tondo.app.installation.small_database import transaction
 from tondo.app.retries import backoff
 from tondo.features.durations import MINUTE, SECOND
 
-_FIRST_RETRY, _MAX_BACKOFF = 10 * SECOND, 5 * MINUTE
+_INITIAL_BACKOFF, _MAX_BACKOFF = 10 * SECOND, 5 * MINUTE
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS receivers (key TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS messages (
@@ -27,7 +27,7 @@ _COLUMNS = "id, receiver, data, due, tries, problem"
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class OutboxMessage:
     """An alert update addressed to one receiver.
 
     ``due`` is the time of the next delivery attempt (UTC µs), or None if no attempt is scheduled.
@@ -76,7 +76,7 @@ class Outbox:
                         _insert(db, receiver, opening, now)
                     _insert(db, receiver, alert, now)
 
-    def due(self, now: int) -> list[Message]:
+    def due(self, now: int) -> list[OutboxMessage]:
         """Returns the messages that are due, oldest first, preserving per-resource order."""
         condition = """due <= ? AND NOT EXISTS (
             SELECT 1 FROM messages AS earlier WHERE earlier.due IS NOT NULL
@@ -85,16 +85,16 @@ class Outbox:
         with transaction(self.path, _SCHEMA) as db:
             return _select(db, condition, now)
 
-    def record(self, message: Message, problem: str, now: int, *, retry: bool) -> None:
+    def record(self, message: OutboxMessage, problem: str, now: int, *, retry: bool) -> None:
         """Records a delivery attempt and schedules any retry with exponential backoff."""
-        delay = backoff(message.tries, _FIRST_RETRY, _MAX_BACKOFF)
+        delay = backoff(message.tries, _INITIAL_BACKOFF, _MAX_BACKOFF)
         with transaction(self.path, _SCHEMA) as db:
             db.execute(
                 "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",
                 (now + delay if retry else None, problem, message.id),
             )
 
-    def undelivered(self) -> list[Message]:
+    def undelivered(self) -> list[OutboxMessage]:
         """Returns the messages that are pending or were permanently rejected."""
         if not self.path.exists():
             return []
@@ -109,9 +109,9 @@ class Outbox:
             db.executemany("DELETE FROM messages WHERE alert = ?", expired)
 
 
-def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[Message]:
+def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[OutboxMessage]:
     rows = db.execute(f"SELECT {_COLUMNS} FROM messages WHERE {condition}", values)
-    return [Message(id, key, orjson.loads(data), *rest) for id, key, data, *rest in rows]
+    return [OutboxMessage(id, key, orjson.loads(data), *rest) for id, key, data, *rest in rows]
 
 
 def _insert(db: sqlite3.Connection, receiver: str, alert: AlertMessage, now: int) -> None:

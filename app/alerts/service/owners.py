@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import dropwhile
 
 from tondo.app.alerts.results import ListedAlert
-from tondo.app.catalog.history import CHANGES, DELETE
+from tondo.app.catalog.history import CHANGE_ACTIONS, DELETE
 from tondo.app.catalog.store import Catalog
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -22,13 +22,15 @@ def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
     if alert["ended"] is None and catalog.find(kind, name) is not None:
         return []
     assert alert["since"] is not None, "a recorded alert must have a start time"
-    events = catalog.events(kind, name, since=_microseconds(alert["since"]))
-    changes = [e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGES]
+    events = catalog.events(kind, name, since=_parse_timestamp_us(alert["since"]))
+    changes = [
+        e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGE_ACTIONS
+    ]
     if alert["ended"] is not None:
-        ended = _microseconds(alert["ended"])
+        ended = _parse_timestamp_us(alert["ended"])
         changes[1:] = [event for event in changes[1:] if event.at < ended]
     return [name if kind == "Project" else event.data.get("project", "") for event in changes]
 
 
-def _microseconds(time: str) -> int:
+def _parse_timestamp_us(time: str) -> int:
     return (datetime.fromisoformat(time) - _EPOCH) // timedelta(microseconds=1)

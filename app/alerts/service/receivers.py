@@ -21,13 +21,13 @@ UNREADABLE = "unreadable"
 _HINT = "List one URL per line, for example slack+https://hooks.slack.com/services/…"
 _CHANNELS: Mapping[str, Callable[[SplitResult, AlertMessage], None]] = {
     "": channels.to_webhook,
-    "alertmanager": channels.to_alertmanager,
-    "mail": channels.to_mailbox,
-    "pagerduty": channels.to_pagerduty,
-    "slack": channels.to_slack,
+    "alertmanager": channels.send_to_alertmanager,
+    "mail": channels.send_email,
+    "pagerduty": channels.send_to_pagerduty,
+    "slack": channels.send_to_slack,
 }
 _SCHEMES = {**dict.fromkeys(_CHANNELS, ("http", "https")), "mail": ("smtp", "smtps")}
-_REQUIRED = {"mail": ("from", "to"), "pagerduty": ("routing_key",)}
+_REQUIRED_PARAMS = {"mail": ("from", "to"), "pagerduty": ("routing_key",)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,14 +50,14 @@ def read_receivers(settings: AlertSettings) -> list[Receiver]:
     """Returns all receivers. An invalid address fails only that receiver's deliveries."""
     receivers = []
     if settings.webhook_url:
-        receiver = _receiver(settings.webhook_url, "alerts.webhook_url", settings)
+        receiver = _create_receiver(settings.webhook_url, "alerts.webhook_url", settings)
         receivers.append(replace(receiver, name="webhook"))
     if settings.receivers_file:
         receivers += _read_receivers_file(Path(settings.receivers_file), settings)
     return list({receiver.key: receiver for receiver in receivers}.values())
 
 
-def receivers_of(settings: AlertSettings) -> list[Receiver]:
+def load_valid_receivers(settings: AlertSettings) -> list[Receiver]:
     """Returns all receivers. Raises SettingsError if any URL is invalid."""
     receivers = read_receivers(settings)
     if errors := [receiver.error for receiver in receivers if receiver.error]:
@@ -86,7 +86,7 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
         reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
         return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {reason}")]
     by_line = {
-        number: _receiver(address, f"{file}, line {number}", settings)
+        number: _create_receiver(address, f"{file}, line {number}", settings)
         for number, line in enumerate(lines, 1)
         if (address := f" {line.expandtabs()}".partition(" #")[0].strip())
     }
@@ -97,13 +97,13 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     ]
 
 
-def _receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
+def _create_receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
     key = sha256(address.encode()).hexdigest()[:16]
     try:
-        kind, url = _parse(address)
+        kind, url = _parse_address(address)
     except ValueError:
         return _invalid_receiver(key, f"{origin} is not a valid alert receiver URL")
-    if missing := [n for n in _REQUIRED.get(kind, ()) if n not in channels.parameters(url)]:
+    if missing := [n for n in _REQUIRED_PARAMS.get(kind, ()) if n not in channels.parameters(url)]:
         missing_params = "&".join(f"{name}=…" for name in missing)
         return _invalid_receiver(key, f"{origin} needs {missing_params} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"
@@ -112,11 +112,11 @@ def _receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
         return Receiver(key, name, partial(channels.to_webhook, url, secret_file=secret_file))
     receiver = Receiver(key, name, partial(_CHANNELS[kind], url))
     if kind == "alertmanager":
-        return replace(receiver, repeat=lambda alerts: channels.to_alertmanager(url, *alerts))
+        return replace(receiver, repeat=lambda alerts: channels.send_to_alertmanager(url, *alerts))
     return receiver
 
 
-def _parse(address: str) -> tuple[str, SplitResult]:
+def _parse_address(address: str) -> tuple[str, SplitResult]:
     """Splits ``slack+https://…`` into the kind and the URL. Raises ValueError."""
     url = urlsplit(address)
     kind, _, scheme = url.scheme.rpartition("+")

@@ -9,7 +9,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import Service, running_services, started_services
 from tondo.features.durations import MINUTE
 
-_GRACE = 2 * MINUTE
+_GRACE_PERIOD = 2 * MINUTE
 """Grace period that allows for platform startup and for Serve to replace a replica."""
 
 
@@ -31,7 +31,7 @@ class ServiceCheck:
             for service in started
             if service not in running
         }
-        overdue = [each for each, since in self._down_since.items() if now - since >= _GRACE]
+        overdue = [each for each, since in self._down_since.items() if now - since >= _GRACE_PERIOD]
         if self._down_since and not overdue:
             return Unknown()
         return "; ".join(f"the {service.title} is down" for service in overdue)

@@ -23,7 +23,7 @@ _GENERIC_MESSAGES = {
     SERVICES: "the GenAI Gateway or the MLflow server is down",
 }
 """Redacted texts for platform-wide alerts. The originals may mention other projects."""
-_STATUS = "Run: tondo status"
+_STATUS_HINT = "Run: tondo status"
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     if checked_at is None or platform.clock.now() - checked_at > MAX_CHECK_AGE:
         when = "yet" if checked_at is None else f"since {format_time(checked_at)}"
         text = f"the control plane has not checked for alerts {when}"
-        return [CoverageGap(CHECKS, text, _STATUS, checked_at, is_public=True)]
+        return [CoverageGap(CHECKS, text, _STATUS_HINT, checked_at, is_public=True)]
     return [CoverageGap(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
 
 
@@ -80,7 +80,7 @@ def outage_rows(
         {
             **row,
             "text": _GENERIC_MESSAGES[row["resource"]],
-            "hint": _STATUS,
+            "hint": _STATUS_HINT,
             "delivery": "to operators",
         }
         for row in alerts

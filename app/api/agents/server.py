@@ -27,7 +27,7 @@ plan and a text to confirm it: show the plan to the person you work for, then re
 
 def serve_stdio(run: Run) -> None:
     """Serves MCP on standard input and output until the agent closes the input."""
-    server = _server(run)
+    server = _build_server(run)
 
     async def serve() -> None:
         async with stdio_server() as (read, write):
@@ -38,7 +38,7 @@ def serve_stdio(run: Run) -> None:
 
 async def serve_mcp_request(run: Run, scope: Any, receive: Any, send: Any) -> None:
     """Handles one stateless MCP request."""
-    manager = StreamableHTTPSessionManager(_server(run), json_response=True, stateless=True)
+    manager = StreamableHTTPSessionManager(_build_server(run), json_response=True, stateless=True)
     async with manager.run():
         await manager.asgi_app(scope, receive, send)
 
@@ -59,7 +59,7 @@ def _tool_definitions() -> list[types.Tool]:
     ]
 
 
-def _server(run: Run) -> Server[Any]:
+def _build_server(run: Run) -> Server[Any]:
     async def list_tools(context: Any, call: Any) -> types.ListToolsResult:
         return types.ListToolsResult(tools=_tool_definitions())
 

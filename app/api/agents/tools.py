@@ -89,7 +89,7 @@ class Tool:
     def _execute(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
-        if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
+        if isinstance(body, dict) and _ROWS in self._file_fields and body.get(_ROWS) is not None:
             file = body[_ROWS]
             if isinstance(file, list):
                 upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS: file})
@@ -117,7 +117,7 @@ class Tool:
         return state["result"]
 
     @property
-    def _files(self) -> set[str]:
+    def _file_fields(self) -> set[str]:
         """The names of the request fields that reference files."""
         bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
         return {name for body in bodies for name in file_fields(body)}
@@ -167,5 +167,5 @@ class Tool:
         return None
 
 
-_ALL = (Tool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
-TOOLS = {tool.name: tool for tool in _ALL}
+_ALL_TOOLS = (Tool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
+TOOLS = {tool.name: tool for tool in _ALL_TOOLS}

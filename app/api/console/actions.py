@@ -20,12 +20,12 @@ from tondo.app.models import operations as model_operations
 routes = Routes("Console")
 
 
-async def _form(request: Request) -> dict[str, str]:
+async def _parse_form(request: Request) -> dict[str, str]:
     """Parses a URL-encoded form body."""
     return dict(parse_qsl((await request.body()).decode(errors="replace")))
 
 
-Form = Annotated[dict[str, str], Depends(_form)]
+Form = Annotated[dict[str, str], Depends(_parse_form)]
 
 
 @routes.get("/sign-in")

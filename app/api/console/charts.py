@@ -17,7 +17,7 @@ from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 LINE_COLORS = ("model", "second", "third", "fourth", "fifth", "sixth")
 """The CSS classes for chart lines, in order of use."""
 _TICK_STEPS_MINUTES = (1, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 10080, 43200)
-_DAY = 1440
+_MINUTES_PER_DAY = 1440
 _MAX_LABEL_LENGTH = 40
 _TICKS = 5
 
@@ -38,7 +38,9 @@ class TimeAxis(Axis):
     def text(self, value: float) -> str:
         """Formats a tick as a time of day, or as a date if the axis spans over two days."""
         at = datetime.fromtimestamp(value * 60, UTC)
-        return f"{at:%H:%M}" if self.high - self.low <= 2 * _DAY else f"{at:%b} {at.day}"
+        return (
+            f"{at:%H:%M}" if self.high - self.low <= 2 * _MINUTES_PER_DAY else f"{at:%b} {at.day}"
+        )
 
 
 def time_chart(

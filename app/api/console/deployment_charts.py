@@ -45,31 +45,33 @@ def build_deployment_charts(
     now = platform.clock.now()
     requests = SloLedger(platform.home.levels).course(spec.served_as, now - _REQUEST_WINDOW)
     with platform.catalog() as catalog:
-        monitors = _monitors(catalog, spec.family)
+        monitors = _monitor_names(catalog, spec.family)
     charts = [
         *slo_charts(requests, now),
         time_chart(
-            "Scores", "median", _scores(platform, spec.family, versions, now - _REQUEST_WINDOW)
+            "Scores",
+            "median",
+            _median_score_lines(platform, spec.family, versions, now - _REQUEST_WINDOW),
         ),
         time_chart(
             "Drift",
             "of all columns",
-            [_drift(platform.home, monitor, now - _DRIFT_WINDOW) for monitor in monitors],
+            [_drift_line(platform.home, monitor, now - _DRIFT_WINDOW) for monitor in monitors],
             is_share=True,
         ),
     ]
     addresses = {f"Deployment/{name}", *(f"Monitor/{monitor}" for monitor in monitors)}
-    marks = [*_rollouts(events), *_alerts(platform.home, platform.clock, addresses)]
+    marks = [*_rollout_marks(events), *_alert_marks(platform.home, platform.clock, addresses)]
     return [_with_marks(chart, marks) for chart in charts if chart is not None]
 
 
-def median_of(bins: Bins, counts: Sequence[int]) -> float:
+def histogram_median(bins: Bins, counts: Sequence[int]) -> float:
     """Estimates a histogram's median, clamped to the outer bin edges."""
     cumulative_counts = np.cumsum(counts[: len(bins.edges)])
     return float(np.interp(sum(counts) / 2, cumulative_counts, bins.edges))
 
 
-def _scores(
+def _median_score_lines(
     platform: Platform, family: str, versions: Iterable[int], since: int
 ) -> Iterator[MetricLine]:
     """Yields each version's median score over time, one line per model output."""
@@ -97,28 +99,28 @@ def _medians(
                 reference_histogram(baseline), span.counts[name].tolist()
             ).counts
             if any(counts):
-                yield span.start, median_of(baseline, counts)
+                yield span.start, histogram_median(baseline, counts)
 
 
-def _monitors(catalog: Catalog, family: str) -> list[str]:
+def _monitor_names(catalog: Catalog, family: str) -> list[str]:
     monitors = [stored.resource for stored in catalog.list("Monitor")]
     return [each.name for each in monitors if each.spec["family"] == family]
 
 
-def _drift(home: Home, monitor: str, since: int) -> MetricLine:
+def _drift_line(home: Home, monitor: str, since: int) -> MetricLine:
     """Returns the fraction of columns that drifted in each check."""
     checks = ((parse_time(each["until"]), each) for each in results(home, monitor))
     points = ((at, len(each["drifted"]) / max(1, each["compared"])) for at, each in checks)
     return MetricLine((monitor,), tuple(point for point in points if point[0] >= since))
 
 
-def _rollouts(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
+def _rollout_marks(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
     for event in events:
         if event["action"] == PHASE:
             yield Mark(parse_time(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
 
 
-def _alerts(home: Home, clock: Clock, addresses: set[str]) -> Iterator[Mark]:
+def _alert_marks(home: Home, clock: Clock, addresses: set[str]) -> Iterator[Mark]:
     alerts, _ = AlertStore(home.alerts).read(clock.now())
     for alert in alerts:
         if alert.resource in addresses:

@@ -75,12 +75,12 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
     rows: list[DriftRow] = [
         {
             **column,
-            "strength": _strength(column),
+            "strength": _drift_strength(column),
             "has_psi": _has_psi(column),
             "course": [
                 {
                     "until": result["until"],
-                    "strength": _strength(past_result),
+                    "strength": _drift_strength(past_result),
                     "has_psi": _has_psi(past_result),
                     "psi": past_result["psi"] if past_result else None,
                     "drifted": past_result is not None and past_result["drifted"],
@@ -108,7 +108,7 @@ def _has_psi(column: ColumnDrift | None) -> bool:
     return column is not None and column["psiThreshold"] not in (None, float("inf"))
 
 
-def _strength(column: ColumnDrift | None) -> float | None:
+def _drift_strength(column: ColumnDrift | None) -> float | None:
     if column is None:
         return None
     pairs = (

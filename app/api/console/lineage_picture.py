@@ -55,7 +55,7 @@ def layout_lineage(graph: LineageGraph) -> LineageLayout:
     for node in graph["things"]:
         columns[node["depth"]].append(node)
     ordered_columns = [columns[depth] for depth in sorted(columns)]
-    _untangle(ordered_columns, graph["links"])
+    _reduce_crossings(ordered_columns, graph["links"])
     rows = min(max(map(len, ordered_columns)), _MAX_ROWS)
     boxes = {
         node["thing"]: NodeBox(
@@ -80,7 +80,7 @@ def layout_lineage(graph: LineageGraph) -> LineageLayout:
     )
 
 
-def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:
+def _reduce_crossings(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:
     """Sorts each column's nodes by the mean position of their neighbors."""
     neighbors = defaultdict(list)
     for link in links:

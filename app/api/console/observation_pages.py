@@ -31,7 +31,7 @@ from tondo.training.evaluation_page.charts import Chart
 
 routes = Routes("Console")
 _PAGE_SIZE = 50
-_LLM = "GenAI Gateway"
+_LLM_METRIC_GROUP = "GenAI Gateway"
 _LAG, _BACKLOG = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
 
 
@@ -103,13 +103,16 @@ def monitor(platform: PlatformDep, who: Caller, monitor: str, segment: str = "")
 @routes.add("GET", "/llm", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the gateway's budgets, responses, latencies and policy findings."""
-    config, charts = LlmHome.of(platform).config, metric_charts(request, platform, _LLM, who)
+    config, charts = (
+        LlmHome.of(platform).config,
+        metric_charts(request, platform, _LLM_METRIC_GROUP, who),
+    )
     if not config.exists():
         return page("llm", who, models=[])
-    from tondo.app.llm.service.assembly import describe, load_config  # needs the llm extra
+    from tondo.app.llm.service.assembly import describe_models, load_config  # needs the llm extra
 
     models, spend = (
-        describe(load_config(config)),
+        describe_models(load_config(config)),
         llm_operations.spend(platform, who, unlimited=True),
     )
     costs = llm_operations.costs(platform, who)
@@ -141,7 +144,7 @@ def lineage(platform: PlatformDep, who: Caller, of: str) -> HTMLResponse:
 def metric_charts(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
     """Builds the charts for a metric group."""
     recent: RecentMetrics = request.app.state.metrics
-    group_label_count = 1 if group == _LLM else 0  # chart each provider separately
+    group_label_count = 1 if group == _LLM_METRIC_GROUP else 0  # chart each provider separately
     metrics = known_metrics()[group]
     lines = visible_lines(recent, platform, who, metrics, group_label_count)
     return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))

@@ -27,10 +27,10 @@ from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.deployments import operations as deployment_operations
-from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
 from tondo.app.diagnostics.operations.overview import attention_items
 from tondo.app.diagnostics.service.service_levels import (
-    ModelLevels,
+    ModelServiceLevels,
     measure_models,
     unhealthy_deployments,
 )
@@ -70,7 +70,7 @@ _MAX_MODELS = 10
 _MAX_CHARTS = 3
 """The number of charts that fit in a row. The degradation chart appears only after a failure."""
 _AUTOMATION_KINDS = ("Experiment", "Monitor", "Rule", "Schedule")
-_ORDERS = ("pause", "resume", "promote", "abort", "undo")
+_ROLLOUT_ACTIONS = ("pause", "resume", "promote", "abort", "undo")
 
 
 @routes.add("GET", "", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -82,20 +82,20 @@ def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     return page(
         "home",
         who,
-        needed=with_unhealthy(attention_items(platform, who), unhealthy),
+        needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy),
         share=percent,
         levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, levels, key=_urgency_key)],
         total=len(levels),
         requests=sum(each.hour.counts.requests for each in levels),
         charts=_traffic_charts(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
-        changes=_changes(platform, who, 10),
+        changes=_visible_changes(platform, who, 10),
     )
 
 
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def changes(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders recent changes, newest first."""
-    return page("changes", who, changes=_changes(platform, who, _MAX_EVENTS))
+    return page("changes", who, changes=_visible_changes(platform, who, _MAX_EVENTS))
 
 
 @routes.add("GET", "/deployments", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -138,7 +138,7 @@ def deployment(platform: PlatformDep, who: Caller, deployment: str) -> HTMLRespo
         health=unhealthy_deployments(platform, [stored.resource]).get(name),
         family=spec.family,
         project=stored.resource.project,
-        orders=_ORDERS,
+        orders=_ROLLOUT_ACTIONS,
         events=events[: -_MAX_EVENTS - 1 : -1],
     )
 
@@ -162,7 +162,7 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
     with platform.gallery() as gallery:
         version = model_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
-    champion = "" if CHAMPION in version["aliases"] else _champion(platform, family)
+    champion = "" if CHAMPION in version["aliases"] else _champion_reference(platform, family)
     with platform.gallery() as gallery:
         warning = replacement_warning(*(find_version(gallery, n) for n in (name, champion or name)))
     lineage = model_operations.lineage(platform, name)
@@ -180,7 +180,7 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
         warning=warning,
         metrics=metrics,
         first=test_metrics,
-        origin=_origin(lineage["madeFrom"], version),
+        origin=_provenance_fields(lineage["madeFrom"], version),
         children=lineage["parentOf"],
     )
 
@@ -351,7 +351,7 @@ def _traffic_charts(request: Request, clock: Clock) -> list[Chart]:
     return [chart for chart in charts if chart is not None][:_MAX_CHARTS]
 
 
-def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
+def _visible_changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
     """Returns the recent changes that the caller may view.
 
     Access depends on the project that owned the resource when it was changed.
@@ -364,7 +364,7 @@ def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAudit
     return latest_changes(platform, limit, can_view)
 
 
-def _urgency_key(level: ModelLevels) -> tuple[bool, float, int]:
+def _urgency_key(level: ModelServiceLevels) -> tuple[bool, float, int]:
     """Returns a sort key: failing deployments first, then lowest remaining error budget.
 
     Deployments with too little traffic to compute a budget sort last.
@@ -377,14 +377,14 @@ def _urgency_key(level: ModelLevels) -> tuple[bool, float, int]:
     )
 
 
-def _champion(platform: Platform, family: str) -> str:
+def _champion_reference(platform: Platform, family: str) -> str:
     """Returns a family's champion as ``FAMILY:VERSION``, or "" if it has none."""
     with platform.gallery() as gallery:
         moves = [move for move in gallery.history(family) if move.alias == CHAMPION]
     return f"{family}:{moves[-1].to}" if moves and moves[-1].to else ""
 
 
-def _origin(sources: ModelSources, version: ModelRecord) -> dict[str, str]:
+def _provenance_fields(sources: ModelSources, version: ModelRecord) -> dict[str, str]:
     parameters = ", ".join(f"{n} {v}" for n, v in sources["parameters"].items() if n not in ENDS)
     fields = {
         "run": sources["run_id"],

@@ -11,10 +11,10 @@ import orjson
 
 from tondo.app.access.roles import EVERYWHERE
 from tondo.app.installation.audit_log.entries import FAILED
-from tondo.app.installation.audit_log.record import MLFLOW, Attempt
+from tondo.app.installation.audit_log.record import MLFLOW, AuditAttempt
 
 _ROUTE = re.compile(r"/api/2\.0/mlflow[/-](?P<area>[\w-]+)/?(?P<rest>.*)", re.DOTALL)
-_READS = re.compile(
+_READ_ONLY_POSTS = re.compile(
     r"/api/2\.0/mlflow/([\w-]+/search|registered-models/get-latest-versions"
     r"|artifacts/presigned-download-url)"
 )
@@ -33,13 +33,15 @@ _NOUNS = {
     "runs": "run",
 }
 _NAMED_BY_PATH = ("artifacts", "logged-models")
-_DETAILS = ("version", "stage", "archive_existing_versions", "new_name", "key", "run_id")
+_AUDITED_FIELDS = ("version", "stage", "archive_existing_versions", "new_name", "key", "run_id")
 """The audited fields. Descriptions, tag values and source URLs may be secret and are omitted."""
 
 
 def is_read(method: str, path: str) -> bool:
     """Checks whether a request is read-only."""
-    return method in ("GET", "HEAD") or (method == "POST" and bool(_READS.fullmatch(path)))
+    return method in ("GET", "HEAD") or (
+        method == "POST" and bool(_READ_ONLY_POSTS.fullmatch(path))
+    )
 
 
 def is_logging(method: str, path: str) -> bool:
@@ -68,20 +70,20 @@ def describe_write(
     elif area == "model-versions":
         name = f"{name}:{fields.pop('version')}" if "version" in fields else name
         action = "register version" if action == "create" else action
-    details = ", ".join(f"{each}={fields[each]}" for each in _DETAILS if fields.get(each))
+    details = ", ".join(f"{each}={fields[each]}" for each in _AUDITED_FIELDS if fields.get(each))
     return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, details
 
 
-def record_response(attempt: Attempt, path: str, status: int, body: bytes) -> None:
+def record_response(attempt: AuditAttempt, path: str, status: int, body: bytes) -> None:
     """Updates an audit attempt with the outcome and any new version in MLflow's response."""
-    response = json_object(body)
+    response = parse_json_object(body)
     if status >= 300:
         attempt.outcome, attempt.reason = FAILED, str(response.get("error_code", f"HTTP {status}"))
     elif path.endswith("/model-versions/create") and "model_version" in response:
         attempt.result = f"version={response['model_version']['version']}"
 
 
-def json_object(body: bytes) -> dict[str, Any]:
+def parse_json_object(body: bytes) -> dict[str, Any]:
     """Parses a JSON object, returning an empty dict for any other body."""
     with suppress(ValueError):
         if isinstance(data := orjson.loads(body), dict):

@@ -14,23 +14,23 @@ import orjson
 from starlette.requests import Request
 
 from tondo.app.api.entrance import Message, Receive, Scope
-from tondo.app.api.tracking.audit import json_object
+from tondo.app.api.tracking.audit import parse_json_object
 
 NAME = "Default"
-_ZERO = ("0", 0)
+_ZERO_IDS = ("0", 0)
 _ID, _IDS = "experiment_id", "experiment_ids"
-_FILES = "/api/2.0/mlflow-artifacts"
+_ARTIFACTS_PATH = "/api/2.0/mlflow-artifacts"
 
 
 async def with_default_experiment(
     scope: Scope, receive: Receive, default_id: Callable[[], Awaitable[str]]
 ) -> tuple[Scope, Receive]:
     """Rewrites experiment id 0 in a request to the workspace's default experiment."""
-    if scope["path"].startswith(_FILES):  # streamed uploads have no experiment id
+    if scope["path"].startswith(_ARTIFACTS_PATH):  # streamed uploads have no experiment id
         return scope, receive
     query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
     body = await Request(scope, receive).body()
-    fields = json_object(body)
+    fields = parse_json_object(body)
     if _has_zero_id(fields):
         body = orjson.dumps(_replace_zero_ids(fields, await default_id()))
         headers = [pair for pair in scope["headers"] if pair[0] != b"content-length"]
@@ -56,6 +56,6 @@ def _replace_zero_ids(fields: dict[str, Any], experiment_id: str) -> dict[str, A
     def replace_id(value: Any) -> Any:
         if isinstance(value, list):
             return [replace_id(each) for each in value]
-        return experiment_id if value in _ZERO else value
+        return experiment_id if value in _ZERO_IDS else value
 
     return fields | {name: replace_id(fields[name]) for name in (_ID, _IDS) if name in fields}

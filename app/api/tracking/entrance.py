@@ -24,7 +24,7 @@ from tondo.app.api.tracking.audit import (
     describe_write,
     is_logging,
     is_read,
-    json_object,
+    parse_json_object,
     record_response,
 )
 from tondo.app.api.tracking.default_experiment import NAME, with_default_experiment
@@ -38,15 +38,15 @@ from tondo.serving.web.access import require_local_host
 from tondo.serving.web.problem import reason_of, status_of
 
 PREFIX = "/mlflow"
-_WORKSPACE = "x-mlflow-workspace"
+_WORKSPACE_HEADER = "x-mlflow-workspace"
 _SUPPORTED_ROUTES = re.compile(
     r"/api/(3\.0/mlflow/server-info|2\.0/(mlflow-artifacts|mlflow/(artifacts|experiments|"
     r"logged-models|metrics|model-versions|registered-models|runs))(/.*)?)"
 )
 """The supported routes. MLflow's other APIs, such as secrets and jobs, are not exposed."""
-_UPDATE = "/api/2.0/mlflow/runs/update"
+_UPDATE_RUN_PATH = "/api/2.0/mlflow/runs/update"
 _TERMINAL_STATUSES = ("FINISHED", "FAILED", "KILLED")
-_CODES = {401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "ENDPOINT_NOT_FOUND"}
+_ERROR_CODES = {401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "ENDPOINT_NOT_FOUND"}
 
 RunEndCallback = Callable[[str, dict[str, Any], str], None]
 """A callback that receives a finished run's project, MLflow data and experiment name."""
@@ -78,8 +78,8 @@ class Tracking:
         path, headers = scope["path"].removeprefix(PREFIX), Headers(scope=scope)
         who, is_write = None, not is_read(scope["method"], path)
         try:
-            who = await run_in_threadpool(self._identify, headers)
-            project = _project_of(who, headers.get(_WORKSPACE, ""))
+            who = await run_in_threadpool(self._authenticate, headers)
+            project = _resolve_project(who, headers.get(_WORKSPACE_HEADER, ""))
             if _SUPPORTED_ROUTES.fullmatch(path) is None:
                 raise NotFound(f"{path} is not supported here", "Use a standalone MLflow server.")
             require_role(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
@@ -94,7 +94,7 @@ class Tracking:
             await _error_response(error)(scope, receive, send)
             return
         caller.set(who)
-        workspace = await self._workspace(project)
+        workspace = await self._ensure_workspace(project)
         mlflow_scope: Scope = {
             **scope,
             "path": path,
@@ -107,9 +107,9 @@ class Tracking:
         if not is_write:
             await self._mlflow(mlflow_scope, receive, send)
         elif is_logging(scope["method"], path):
-            await self._log(mlflow_scope, receive, send, project, who.name)
+            await self._forward_logging(mlflow_scope, receive, send, project, who.name)
         else:
-            await self._write(mlflow_scope, receive, send, project)
+            await self._forward_write(mlflow_scope, receive, send, project)
 
     async def _lifespan(self, receive: Receive, send: Send) -> None:
         """Handles ASGI lifespan events, flushing buffered audit entries on shutdown."""
@@ -119,13 +119,13 @@ class Tracking:
         await run_in_threadpool(self._refusals.write)
         await send({"type": "lifespan.shutdown.complete"})
 
-    def _identify(self, headers: Headers) -> Identity:
+    def _authenticate(self, headers: Headers) -> Identity:
         if self._callers.is_auth_disabled:
             require_local_host(headers.get("host", "").encode() or b"no host")
         authorization = headers.get("authorization", "")
         return self._callers.by_key(authorization) or self._callers.by_sign_on(authorization)
 
-    async def _workspace(self, project: str) -> str:
+    async def _ensure_workspace(self, project: str) -> str:
         """Returns a project's workspace, creating it in MLflow on first use."""
         name = workspace_of(project)
         if project and name not in self._workspaces:
@@ -142,17 +142,19 @@ class Tracking:
         if "experiment" not in (response := await find()):
             path, headers = (
                 "/api/2.0/mlflow/experiments/create",
-                {_WORKSPACE: workspace_of(project)},
+                {_WORKSPACE_HEADER: workspace_of(project)},
             )
             await self._request("POST", path, json={"name": NAME}, headers=headers)
             response = await find()  # also works if a concurrent request created it first
         return str(response.get("experiment", {}).get("experiment_id", 0))
 
-    async def _write(self, scope: Scope, receive: Receive, send: Send, project: str) -> None:
+    async def _forward_write(
+        self, scope: Scope, receive: Receive, send: Send, project: str
+    ) -> None:
         """Audits and forwards a write. Responds only after its outcome is recorded."""
         request = Request(scope, receive)
         body = await request.body()
-        fields = {**request.query_params, **json_object(body)}
+        fields = {**request.query_params, **parse_json_object(body)}
         entry = describe_write(project, scope["method"], scope["path"], fields)
 
         async def replay() -> Message:
@@ -172,22 +174,22 @@ class Tracking:
         for message in messages:
             await send(message)
 
-    async def _log(
+    async def _forward_logging(
         self, scope: Scope, receive: Receive, send: Send, project: str, actor: str
     ) -> None:
         """Forwards a logging request. Only failures and run completion are recorded."""
         messages = await self._forward(scope, receive)
         if (status := messages[0]["status"]) >= 400:
             summary = f"{scope['method']}: {responses.get(status, status)}"
-            reason = str(json_object(_body(messages)).get("error_code", ""))
+            reason = str(parse_json_object(_body(messages)).get("error_code", ""))
             failure = Refusal(
                 actor, MLFLOW, PREFIX + scope["path"], summary, reason, is_denied=False
             )
             self._refusals.add(failure)
-        elif scope["path"] == _UPDATE and status == 200:
+        elif scope["path"] == _UPDATE_RUN_PATH and status == 200:
             info = orjson.loads(_body(messages))["run_info"]
             if info["status"] in _TERMINAL_STATUSES:
-                await self._record(info["run_id"], project)
+                await self._record_finished_run(info["run_id"], project)
         for message in messages:
             await send(message)
 
@@ -201,14 +203,14 @@ class Tracking:
         await self._mlflow(scope, receive, collect)
         return messages
 
-    async def _record(self, run_id: str, project: str) -> None:
+    async def _record_finished_run(self, run_id: str, project: str) -> None:
         run = (await self._get(project, "runs/get", run_id=run_id))["run"]
         params = {"experiment_id": run["info"]["experiment_id"]}
         experiment = (await self._get(project, "experiments/get", **params))["experiment"]
         await run_in_threadpool(self._on_run_end, project, run, experiment["name"])
 
     async def _get(self, project: str, endpoint: str, **params: str) -> dict[str, Any]:
-        headers = {_WORKSPACE: workspace_of(project)}
+        headers = {_WORKSPACE_HEADER: workspace_of(project)}
         return await self._request(
             "GET", f"/api/2.0/mlflow/{endpoint}", params=params, headers=headers
         )
@@ -222,7 +224,7 @@ class Tracking:
         return data
 
 
-def _project_of(who: Identity, requested_project: str) -> str:
+def _resolve_project(who: Identity, requested_project: str) -> str:
     """Returns the requested project, defaulting to the caller's only project.
 
     Raises BadInput if no project was requested and the caller belongs to several.
@@ -243,12 +245,12 @@ def _body(messages: Iterable[Message]) -> bytes:
 def _forward_headers(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:
     """Returns the headers to forward, with the workspace added and the API key removed."""
     headers: Iterable[tuple[bytes, bytes]] = scope["headers"]
-    others = [(n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE.encode())]
-    return [*others, (_WORKSPACE.encode(), workspace.encode())]
+    others = [(n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE_HEADER.encode())]
+    return [*others, (_WORKSPACE_HEADER.encode(), workspace.encode())]
 
 
 def _error_response(error: TondoError) -> Callable[[Scope, Receive, Send], Awaitable[None]]:
     """Builds an error response in the format that MLflow clients expect."""
     status, _ = status_of(error)
-    body = {"error_code": _CODES.get(status, "BAD_REQUEST"), "message": reason_of(error)}
+    body = {"error_code": _ERROR_CODES.get(status, "BAD_REQUEST"), "message": reason_of(error)}
     return Response(orjson.dumps(body), status, media_type="application/json")

@@ -26,8 +26,8 @@ def record_finished_run(
     detail = {
         "by": whoami(),
         "began": int(info["start_time"]) * MILLISECOND,
-        "metrics": {m["key"]: _number(m["value"]) for m in data.get("metrics", ())},
-        "parameters": _pairs(data.get("params", ())),
+        "metrics": {m["key"]: _finite_or_none(m["value"]) for m in data.get("metrics", ())},
+        "parameters": _entries_to_dict(data.get("params", ())),
     }
     ended_at = int(info.get("end_time") or info["start_time"]) * MILLISECOND
     status = run_status(_PHASES[info["status"]], info.get("run_name", ""), ended_at, detail)
@@ -38,10 +38,10 @@ def record_finished_run(
         _log.error("failed to record MLflow run %s: %s", info["run_id"], error)
 
 
-def _number(value: float | str) -> float | None:
+def _finite_or_none(value: float | str) -> float | None:
     """Returns a metric value, or None for NaN and infinity, which MLflow sends as strings."""
     return None if isinstance(value, str) else value
 
 
-def _pairs(entries: Iterable[Mapping[str, str]]) -> dict[str, str]:
+def _entries_to_dict(entries: Iterable[Mapping[str, str]]) -> dict[str, str]:
     return {each["key"]: each["value"] for each in entries}

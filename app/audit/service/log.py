@@ -21,15 +21,15 @@ from tondo.app.audit.results import (
 )
 from tondo.app.audit.service.record_marks import MARK, find_truncated_logs
 from tondo.app.audit.service.rows import (
+    attribute_to_trainers,
     change_row,
     entry_row,
     event_row,
     later_outcomes,
     merge_attempts,
-    with_trainers,
 )
 from tondo.app.catalog.event_chain import SEAL
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
@@ -73,7 +73,7 @@ def changes(
     subject, start = _normalize_subject(of), _parse_since(since, platform.clock.now())
     prefixes = tuple(f"{subject}{separator}" for separator in "/:@")  # Kind/, family: or family@
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        entries = with_trainers(catalog, cast(Audit, gallery).entries())
+        entries = attribute_to_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=start)
         outcomes = later_outcomes(events, catalog.list("Rule"))
     event_rows = [
@@ -107,7 +107,7 @@ def _normalize_subject(text: str) -> str:
     ]:
         return f"{matches[0]}{slash}{name}"
     try:
-        return f"{kind_of(kind)}{slash}{name}" if kind else ""
+        return f"{parse_kind(kind)}{slash}{name}" if kind else ""
     except BadInput:
         if slash:
             raise
@@ -129,7 +129,7 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
     rows = list[AuditLogVerification]()
     checks = {"catalog": _check_catalog, "models": _check_models}
     if platform.home.changes.exists():
-        checks["other changes"] = _check_others
+        checks["other changes"] = _check_change_log
     for log, check in checks.items():
         row: AuditLogVerification = {"log": log, "entries": None, "since": None, "problem": ""}
         try:
@@ -158,7 +158,7 @@ def _check_models(platform: Platform) -> tuple[int, str | None]:
         return cast(Audit, gallery).verify(), None
 
 
-def _check_others(platform: Platform) -> tuple[int, str | None]:
+def _check_change_log(platform: Platform) -> tuple[int, str | None]:
     verdict = verify_audit(platform.home.changes)
     if not verdict.whole:
         raise DamagedData(f"the audit log was changed at entry {verdict.broken_at}")
@@ -195,7 +195,9 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         catalog_cursor, registry_cursor, change_log_cursor = cursors
         flush_audit_log(platform)
         lines = list(islice(lines_after(platform.home, change_log_cursor.position), limit))
-        entries = with_trainers(catalog, audit.entries(after=registry_cursor.position, limit=limit))
+        entries = attribute_to_trainers(
+            catalog, audit.entries(after=registry_cursor.position, limit=limit)
+        )
         last = entries[-1].position if entries else registry_cursor.position
         events = catalog.events(after=catalog_cursor.position, limit=limit)
         # Defer events newer than the first unread registry entry, so the feed stays in order.
@@ -232,7 +234,9 @@ def latest_changes(
         audit, depth = cast(Audit, gallery), 2 * limit
         while True:
             events = catalog.events(after=max(0, catalog.position() - depth))
-            entries = with_trainers(catalog, audit.entries(after=max(0, audit.position() - depth)))
+            entries = attribute_to_trainers(
+                catalog, audit.entries(after=max(0, audit.position() - depth))
+            )
             outcomes = later_outcomes(events, catalog.list("Rule"))
             changes = [
                 (*event_row(event, outcomes.get(event.position, "")), event.data.get("project", ""))
@@ -256,7 +260,7 @@ def latest_changes(
 
 def _recent_changes(home: Home) -> Iterator[AuditChange]:
     """Reads only the tail of the change log, since the console polls it every few seconds."""
-    start = _line_before(home, max(_line_before(home).position - _RECENT_BYTES, 0))
+    start = _last_line_cursor(home, max(_last_line_cursor(home).position - _RECENT_BYTES, 0))
     return (change for _, _, change in lines_after(home, start.position))
 
 
@@ -279,7 +283,7 @@ def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list
             _cursor_at(catalog.events, catalog.position()),
             _cursor_at(audit.entries, audit.position()),
         )
-        return [ends[0] or _Cursor(), ends[1] or _Cursor(), _line_before(home)]
+        return [ends[0] or _Cursor(), ends[1] or _Cursor(), _last_line_cursor(home)]
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
@@ -294,8 +298,10 @@ def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list
         _cursor_at(catalog.events, catalog_cursor.position),
         _cursor_at(audit.entries, registry_cursor.position),
     )
-    change_log_cursor = _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
-    if (catalog_cursor, registry_cursor) != actual or change_log_cursor != _line_before(
+    change_log_cursor = (
+        _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _last_line_cursor(home)
+    )
+    if (catalog_cursor, registry_cursor) != actual or change_log_cursor != _last_line_cursor(
         home, change_log_cursor.position
     ):
         raise Conflict(
@@ -305,7 +311,7 @@ def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list
     return [catalog_cursor, registry_cursor, change_log_cursor]
 
 
-def _line_before(home: Home, position: int | None = None) -> _Cursor:
+def _last_line_cursor(home: Home, position: int | None = None) -> _Cursor:
     """Returns the cursor of the change log's last line, optionally up to a byte position."""
     try:
         file = home.changes.open("rb")

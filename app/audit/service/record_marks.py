@@ -21,7 +21,10 @@ _RECORDS = "records"
 
 def checkpoint_audit_logs(platform: Platform) -> None:
     """Records each audit log file's end offset and last hash in the catalog."""
-    checkpoints = {name: _end(platform.home.root / name) for name in _names(platform.home)}
+    checkpoints = {
+        name: _read_checkpoint(platform.home.root / name)
+        for name in _audit_log_paths(platform.home)
+    }
     note = {
         "kind": PLATFORM,
         "name": _RECORDS,
@@ -39,17 +42,17 @@ def find_truncated_logs(platform: Platform) -> Iterator[str]:
     checkpoints = orjson.loads(marks[-1].data["order"]) if marks else {}
     for name, (end, digest) in checkpoints.items():
         path = platform.home.root / name
-        if not path.exists() or _end(path, end) != (end, digest):
+        if not path.exists() or _read_checkpoint(path, end) != (end, digest):
             yield name
 
 
-def _names(home: Home) -> list[str]:
+def _audit_log_paths(home: Home) -> list[str]:
     root = home.root
     files = [home.changes, *home.gateway.parent.glob("audit/*.jsonl")]
     return [str(file.relative_to(root)) for file in files if file.exists()]
 
 
-def _end(path: Path, size: int | None = None) -> tuple[int, str]:
+def _read_checkpoint(path: Path, size: int | None = None) -> tuple[int, str]:
     """Returns the end offset and hash of the last line within ``size`` bytes."""
     descriptor = os.open(path, os.O_RDONLY)
     try:

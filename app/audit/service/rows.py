@@ -26,7 +26,7 @@ from tondo.app.installation.audit_log.entries import (
 from tondo.training.gallery import AuditEntry
 
 _RUN_OUTCOMES = {
-    **dict.fromkeys(run_status.OPEN, RUNNING),
+    **dict.fromkeys(run_status.ACTIVE_PHASES, RUNNING),
     run_status.FAILED: FAILED,
     run_status.CANCELLED: CANCELLED,
 }
@@ -59,7 +59,7 @@ def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
     return entry.at, _row(entry.actor, entry.action, subject, what, data.get("reason", ""), DONE)
 
 
-def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[AuditEntry]:
+def attribute_to_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[AuditEntry]:
     """Attributes each new model version to the user who started its training run.
 
     The registry records the model's declared owner, who may not have been involved.

@@ -19,7 +19,7 @@ from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 
 Entry = TypeVar("Entry", bound=AuditLogEntry)
-_BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
+_ACTOR_VISIBLE_PREFIXES = ("Job/", f"{KEY}/", "Prompt/", "Work/")
 """Subjects whose project may be unknown. Callers can always see their own entries for these."""
 _REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
 """Matches the subject of a rejected serving request, and captures the requested resource."""
@@ -42,7 +42,11 @@ def visible_entries(
 
     def is_visible(entry: AuditLogEntry) -> bool:
         at, subject = parse_time(entry["at"]), entry["subject"]
-        if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= key_created_at:
+        if (
+            subject.startswith(_ACTOR_VISIBLE_PREFIXES)
+            and entry["actor"] == who.name
+            and at >= key_created_at
+        ):
             return True
         if request := _REQUEST.match(subject):
             # Only for the project's own keys, so that other key names are not revealed.

@@ -10,7 +10,7 @@ from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
-LATE = 10 * MINUTE
+MISSED_AFTER = 10 * MINUTE
 """The delay after which a scheduled run counts as missed."""
 
 
@@ -50,7 +50,7 @@ def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) 
     if now < due:
         return Wait(f"the next run is at {format_time(due)}")
     last_due = latest_time(spec.cron, spec.timezone, due, now)
-    if now - last_due < LATE:
+    if now - last_due < MISSED_AFTER:
         return Begin(f"it was due at {format_time(last_due)}")
     missed = f"the run at {format_time(last_due)} was missed"
     if spec.missed == "skip":

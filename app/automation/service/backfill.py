@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tondo.app.automation.results import ScheduleBackfillRun
 from tondo.app.catalog.cron import times_between
-from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
@@ -62,7 +62,7 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     """
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
-        running = catalog.in_phase("Run", *OPEN)
+        running = catalog.in_phase("Run", *ACTIVE_PHASES)
     if spec.view:
         hint = f"Run: tondo features materialize {spec.view}"
         raise BadInput(f"Schedule/{schedule} does not train a model", hint)

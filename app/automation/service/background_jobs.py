@@ -13,7 +13,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.kinds import JOB_KINDS
-from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.installation.jobs.ray_jobs import chores_started_before
 from tondo.app.installation.jobs.records import (
     JobKind,
@@ -35,7 +35,7 @@ class Jobs(Protocol):
     def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
         """Starts a job. Returns False if a job of the same kind is already running."""
 
-    def outcome(self, kind: str, subject: str) -> Outcome | None:
+    def outcome(self, kind: str, subject: str) -> JobOutcome | None:
         """Returns the latest matching job's outcome, or None if it is still running."""
 
 

@@ -12,7 +12,7 @@ from operator import itemgetter
 from tondo.app.catalog.deployment_status import IN_STAGE, progress_of
 from tondo.app.catalog.experiment_status import RUNNING, stored_experiment_state
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.rollout import stage_at
@@ -84,7 +84,7 @@ class Chores:
 
 
 @dataclass(frozen=True, slots=True)
-class Monitors:
+class MonitorScheduler:
     """Starts the most overdue monitor check on each call.
 
     Quick checks are batched, because starting a process takes longer than the check. ``check``
@@ -156,7 +156,7 @@ def _is_quick(monitor: StoredResource) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Adaptations:
+class AdaptationScheduler:
     """Starts rebalancing the traffic of at most one experiment per call.
 
     ``adapt`` returns whether the job started. A failure waits for the next interval.
@@ -182,7 +182,7 @@ class Adaptations:
 
 
 @dataclass(frozen=True, slots=True)
-class Rollouts:
+class RolloutCheckScheduler:
     """Starts an outcome comparison for at most one rollout per call.
 
     ``check`` returns whether the job started.
@@ -211,10 +211,10 @@ class Rollouts:
         return False
 
 
-def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
+def close_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     """Finalizes runs whose process has died. Returns whether any were found."""
     cutoff = platform.clock.now() - _STARTUP_GRACE
-    runs = [run for run in catalog.in_phase("Run", *OPEN) if run.updated_at < cutoff]
+    runs = [run for run in catalog.in_phase("Run", *ACTIVE_PHASES) if run.updated_at < cutoff]
     inactive_runs = [
         run for run in runs if not is_run_active(platform.home.training / run.resource.name)
     ]
@@ -228,7 +228,7 @@ def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     ]
     for name in lost_runs:
         run = catalog.get("Run", name)
-        if run.status.phase in OPEN:  # it may have ended since it was listed
+        if run.status.phase in ACTIVE_PHASES:  # it may have ended since it was listed
             catalog.set_status(
                 "Run", name, close_lost_run(platform.home, platform.settings, run).status
             )

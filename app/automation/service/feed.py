@@ -74,14 +74,14 @@ class RuleEventFeed:
     gallery: Registry
     logs: Mapping[str, RuleEventLog]
     clock: Clock
-    _seen: dict[tuple[Key, str], int] = field(default_factory=dict)
+    _positions: dict[tuple[Key, str], int] = field(default_factory=dict)
     _latest: dict[int, int] = field(default_factory=dict)
     _pages: dict[tuple[int, int], Sequence[RuleEvent]] = field(default_factory=dict)
-    _homes: Mapping[str, FamilyScope] = field(default_factory=dict)
+    _family_scopes: Mapping[str, FamilyScope] = field(default_factory=dict)
 
     def renew(self) -> None:
         """Clears the cached log pages at the start of a poll."""
-        self._latest, self._pages, self._homes = {}, {}, {}
+        self._latest, self._pages, self._family_scopes = {}, {}, {}
 
     def start(self, rule: StoredResource, spec: RuleSpec, course: RuleCursor | None) -> int:
         """Returns the starting position for a rule that is new or has a new scope."""
@@ -92,14 +92,14 @@ class RuleEventFeed:
         position = self.logs[spec.when].position_at(since, now)
         if course and course.event == spec.when:
             # Include events since the last poll, but not those that the old scope already skipped.
-            return max(course.position, self._seen.get((rule_key(rule), spec.when), position))
+            return max(course.position, self._positions.get((rule_key(rule), spec.when), position))
         return position
 
     def new_events(self, rule: StoredResource, spec: RuleSpec, cursor: RuleCursor) -> EventPage:
         """Returns the events after the cursor. Not used for drift rules."""
         if spec.when == SCHEDULE:
             return self._scheduled_events(rule, spec, cursor)
-        log, seen = self.logs[spec.when], self._seen.get((rule_key(rule), spec.when), 0)
+        log, seen = self.logs[spec.when], self._positions.get((rule_key(rule), spec.when), 0)
         after = max(cursor.position, seen)
         log_id = id(log)
         if log_id not in self._latest:
@@ -119,16 +119,18 @@ class RuleEventFeed:
     def mark_seen(self, rule: StoredResource, cursor: RuleCursor) -> None:
         """Caches a rule's log position in memory between checkpoints."""
         key = rule_key(rule), cursor.event
-        self._seen[key] = max(cursor.position, self._seen.get(key, 0))
+        self._positions[key] = max(cursor.position, self._positions.get(key, 0))
 
     def selects(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
         """Returns whether a rule applies to a family."""
         project = rule.resource.project
         needs_scopes = bool(spec.labels) or (project != "" and is_pattern(spec.given))
-        if needs_scopes and not self._homes:
+        if needs_scopes and not self._family_scopes:
             stored = self.catalog.list("Deployment", "ModelFamily", "Project")
-            self._homes = family_scopes(each.resource for each in stored)
-        return rule_applies_to(project, spec, family, self._homes.get(family, FamilyScope()))
+            self._family_scopes = family_scopes(each.resource for each in stored)
+        return rule_applies_to(
+            project, spec, family, self._family_scopes.get(family, FamilyScope())
+        )
 
     def _scheduled_events(
         self, rule: StoredResource, spec: RuleSpec, cursor: RuleCursor
@@ -174,7 +176,7 @@ def rule_cursor(rule: StoredResource) -> RuleCursor | None:
     return RuleCursor(**detail, firing=Firing(**firing) if firing else None)
 
 
-def status_of(
+def build_rule_status(
     rule: StoredResource, before: Status, cursor: RuleCursor, now: int, *conditions: Condition
 ) -> Status:
     """Builds a rule's status from a cursor, replacing conditions of the same type."""

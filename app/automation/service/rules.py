@@ -18,22 +18,27 @@ from tondo.app.automation.service.feed import (
     Key,
     RuleCursor,
     RuleEventFeed,
+    build_rule_status,
     rule_cursor,
     rule_key,
     scope_of,
-    status_of,
 )
 from tondo.app.automation.service.happenings import Registry, RuleEvent, event_logs
 from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.resources import Condition, Status, StoredResource
-from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_facts import facts_of
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
+from tondo.app.monitoring.policy.retraining import (
+    ACTED,
+    WAITED,
+    RetrainingPolicy,
+    rate_limit_reason,
+)
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
@@ -60,16 +65,16 @@ class Rules:
     act: RuleActions
     clock: Clock
     _specs: dict[tuple[Key, int], RuleSpec] = field(default_factory=dict)
-    _earlier: dict[tuple[Key, int], Mapping[str, list[int]]] = field(default_factory=dict)
-    _until: int = 0
+    _action_history: dict[tuple[Key, int], Mapping[str, list[int]]] = field(default_factory=dict)
+    _deadline: int = 0
 
     def __call__(self) -> bool:
         """Polls every rule for new events. Returns whether any rule fired."""
         self.feed.renew()
-        self._until = self.clock.now() + _POLL_BUDGET
+        self._deadline = self.clock.now() + _POLL_BUDGET
         rules = self.catalog.list("Rule")
         current = {(rule_key(rule), rule.generation) for rule in rules}
-        for cache in (self._specs, self._earlier):
+        for cache in (self._specs, self._action_history):
             for key in cache.keys() - current:
                 del cache[key]
         return sum([self._try_poll(rule) for rule in rules]) > 0
@@ -97,7 +102,7 @@ class Rules:
         events, end = self.feed.new_events(rule, spec, cursor)
         conditions: tuple[Condition, ...] = ()
         for index, (event, next_cursor) in enumerate(events):
-            is_over_budget = index > 0 and self.clock.now() >= self._until
+            is_over_budget = index > 0 and self.clock.now() >= self._deadline
             decision = None if is_over_budget else self._decide(rule, spec, event)
             if decision is None:
                 end = cursor
@@ -151,8 +156,8 @@ class Rules:
         Returns None while the version's run is active, because its gates are checked last.
         """
         try:
-            version = self._version(event)
-            if is_open(self.catalog, version):
+            version = self._resolve_version(event)
+            if has_active_run(self.catalog, version):
                 return None
             return self._evaluate(rule, spec, event, version)
         except Unavailable:
@@ -165,13 +170,15 @@ class Rules:
     ) -> Firing | str:
         now, reason = self.clock.now(), f"{version.name} {event.text}"
         if spec.only_if:
-            champion = self._champion(version, spec)
+            champion = self._find_champion(version, spec)
             outcome = evaluate(spec.only_if, facts_of(version, champion, now, event.alert))
             reason += f"; {outcome.text}" if outcome.text else ""
             if not outcome.holds:
                 return f"{reason}, so only_if does not hold"
         limits = RetrainingPolicy(0, spec.cool_down, spec.budget, spec.budget_window)
-        if limit_reason := too_early(self._action_times(rule, spec)[version.family], limits, now):
+        if limit_reason := rate_limit_reason(
+            self._action_times(rule, spec)[version.family], limits, now
+        ):
             return f"{reason}, but {limit_reason}"
         if spec.dry_run:
             return f"{reason}; it would {spec.then}, but this is a dry run"
@@ -186,7 +193,7 @@ class Rules:
             run=new_run_id(version.family),
         )
 
-    def _version(self, event: RuleEvent) -> ModelVersion:
+    def _resolve_version(self, event: RuleEvent) -> ModelVersion:
         if event.version is not None:
             return self.gallery.get(event.family, event.version)
         newest = self.gallery.search(replace(having("family", event.family), limit=1))
@@ -194,7 +201,7 @@ class Rules:
             raise NotFound(f"{event.family} has no versions")
         return newest[0]
 
-    def _champion(self, version: ModelVersion, spec: RuleSpec) -> ModelVersion | None:
+    def _find_champion(self, version: ModelVersion, spec: RuleSpec) -> ModelVersion | None:
         """Returns the champion to compare the version with.
 
         If the version is itself the champion, returns its predecessor, except for alert and
@@ -214,8 +221,8 @@ class Rules:
     def _action_times(self, rule: StoredResource, spec: RuleSpec) -> Mapping[str, list[int]]:
         """Returns each family's action timestamps (UTC µs), for the cooldown and budget."""
         key = rule_key(rule), rule.generation
-        if key not in self._earlier:
-            times = self._earlier[key] = defaultdict[str, list[int]](list)
+        if key not in self._action_history:
+            times = self._action_history[key] = defaultdict[str, list[int]](list)
             since = self.clock.now() - max(spec.cool_down, spec.budget_window)
             for event in self.catalog.events("Rule", rule.resource.name, since=since):
                 family = str(event.data.get("of")).rpartition(":")[0]
@@ -223,7 +230,7 @@ class Rules:
                     del times[family][-1:]
                 else:
                     times[family].append(event.at)
-        return self._earlier[key]
+        return self._action_history[key]
 
     def _fire(
         self, rule: StoredResource, cursor: RuleCursor, firing: Firing, *conditions: Condition
@@ -233,7 +240,9 @@ class Rules:
         rule = self._save_with_audit(
             rule, cursor, firing.about, firing.then, firing.why, *conditions
         )
-        self._earlier[rule_key(rule), rule.generation][firing.family].append(self.clock.now())
+        self._action_history[rule_key(rule), rule.generation][firing.family].append(
+            self.clock.now()
+        )
         return self._finish(rule, cursor)
 
     def _finish(
@@ -263,7 +272,7 @@ class Rules:
         reason = "Refused" if is_refused else "Failed"
         condition = Condition(ACTED, False, reason, text, hint=hint)
         cursor = replace(cursor, firing=None)
-        if action_times := self._earlier.get((rule_key(rule), rule.generation)):
+        if action_times := self._action_history.get((rule_key(rule), rule.generation)):
             del action_times[firing.family][-1:]
         return self._save_with_audit(rule, cursor, firing.about, _FAILED, what, condition), cursor
 
@@ -279,7 +288,7 @@ class Rules:
         """Saves the cursor together with an audit log entry."""
 
         def update(before: Status, now: int) -> Status:
-            return status_of(rule, before, cursor, now, *conditions)
+            return build_rule_status(rule, before, cursor, now, *conditions)
 
         data = {"order": action, "of": subject, "reason": reason}
         return self.catalog.order("Rule", rule.resource.name, update, rule.resource.address, data)
@@ -287,11 +296,13 @@ class Rules:
     def _save(
         self, rule: StoredResource, cursor: RuleCursor, *conditions: Condition
     ) -> tuple[StoredResource, RuleCursor]:
-        status = status_of(rule, rule.status, cursor, self.clock.now(), *conditions)
+        status = build_rule_status(rule, rule.status, cursor, self.clock.now(), *conditions)
         return self.catalog.set_status("Rule", rule.resource.name, status), cursor
 
 
-def make_rules(platform: Platform, catalog: Catalog, gallery: Registry, train: Train) -> Rules:
+def create_rule_engine(
+    platform: Platform, catalog: Catalog, gallery: Registry, train: Train
+) -> Rules:
     """Creates the rule engine for the process that owns the catalog and registry."""
     clock, alerts = platform.clock, AlertStore(platform.home.alerts)
     commands = ControlService(catalog, gallery, platform.table_sizes)

@@ -19,15 +19,15 @@ from tondo.app.automation.policy.schedules import (
 from tondo.app.catalog.cron import times_after
 from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.run_status import (
+    ACTIVE_PHASES,
     FAILED,
-    LOST,
-    OPEN,
+    LOST_RUN_MESSAGE,
     PENDING,
     SUCCEEDED,
     UNCHANGED,
     failure_detail,
     final_status,
-    message_of,
+    run_message,
     run_status,
     save_run,
 )
@@ -58,17 +58,17 @@ class Schedules:
         """Starts the runs that are due; returns whether any started."""
         quotas = TrainingQuotas(self.platform)
         training = [each for each in self.catalog.list("Schedule") if each.resource.spec["family"]]
-        return sum(self._try(each, quotas) for each in training) > 0
+        return sum(self._try_reconcile(each, quotas) for each in training) > 0
 
-    def _try(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
+    def _try_reconcile(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         try:
-            return self._look(schedule, quotas)
+            return self._reconcile(schedule, quotas)
         except TondoError as error:
             status = error_status(schedule.status, "Training", error, self.platform.clock.now())
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
-    def _look(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
+    def _reconcile(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.platform.clock.now()
         prefix = f"{schedule.resource.address}: "  # also matches backfill runs
         family_runs = self.catalog.list_by_prefix("Run", f"{spec.family}-")
@@ -76,7 +76,7 @@ class Schedules:
             run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(prefix)
         ]
         runs.sort(key=lambda run: run.created_at)
-        running = next((run.resource.name for run in runs if run.status.phase in OPEN), "")
+        running = next((run.resource.name for run in runs if run.status.phase in ACTIVE_PHASES), "")
         scheduled_runs = [
             run for run in runs if run.status.detail.get("by") == schedule.resource.address
         ]
@@ -90,11 +90,11 @@ class Schedules:
         if is_timed:
             due = next(times_after(spec.cron, spec.timezone, now), None)
         is_due = isinstance(decision, Begin)
-        run = self._record(schedule, spec, decision.why, now) if is_due else None
+        run = self._create_run(schedule, spec, decision.why, now) if is_due else None
         # Store the next due time before starting the job, so that it cannot start twice.
         current = run.resource.name if run else running
-        finished = [each for each in scheduled_runs if each.status.phase not in OPEN]
-        status = _status(schedule, decision, due, current, finished, now)
+        finished = [each for each in scheduled_runs if each.status.phase not in ACTIVE_PHASES]
+        status = _build_status(schedule, decision, due, current, finished, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
             self._start(schedule, spec, run)
@@ -107,7 +107,9 @@ class Schedules:
         if not (spec.new_data or spec.upstream):
             return cron_wait
         last_started = runs[-1].created_at if runs else None
-        trained_at = max((r.created_at for r in runs if message_of(r) != LOST), default=None)
+        trained_at = max(
+            (r.created_at for r in runs if run_message(r) != LOST_RUN_MESSAGE), default=None
+        )
         changes = self._table_change_times(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
@@ -131,7 +133,7 @@ class Schedules:
                 changes[table] = max(times)
         return changes
 
-    def _record(
+    def _create_run(
         self, schedule: StoredResource, spec: ScheduleSpec, reason: str, now: int
     ) -> StoredResource:
         name = new_run_id(spec.family)
@@ -185,7 +187,7 @@ def error_status(before: Status, activity: str, error: TondoError, now: int) -> 
     return replace(before, phase="Refused", conditions=(new.since(before, now), *others))
 
 
-def _status(
+def _build_status(
     schedule: StoredResource,
     decision: Decision,
     due: int | None,
@@ -199,7 +201,7 @@ def _status(
     conditions = [Condition("Training", bool(running), phase, decision.why)]
     if last_run is not None:
         has_succeeded = last_run.status.phase in (SUCCEEDED, UNCHANGED)
-        text = f"{last_run.resource.name}: {message_of(last_run)}"
+        text = f"{last_run.resource.name}: {run_message(last_run)}"
         conditions.append(Condition("LastRunSucceeded", has_succeeded, last_run.status.phase, text))
     missed = schedule.status.condition("Skipped")
     if isinstance(decision, Skip):

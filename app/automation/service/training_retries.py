@@ -23,7 +23,7 @@ from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 
-ATTEMPTS = 6
+MAX_ATTEMPTS = 6
 """The number of consecutive transient failures after which retries stop."""
 _MIN_BACKOFF, _MAX_BACKOFF = 2 * MINUTE, HOUR
 
@@ -44,7 +44,7 @@ class TrainingRetries:
         has_started = False
         for family in sorted({run.resource.spec["model"] for run in failed}):
             run = self._run_to_retry(family)
-            trigger = run and self._starter(run)
+            trigger = run and self._find_trigger(run)
             if run and trigger and not TrainingQuotas(self.platform).over(family):
                 self._retry(run, trigger)
                 has_started = True
@@ -66,12 +66,12 @@ class TrainingRetries:
             ) != attempt:
                 break
             attempts += 1
-        if not 0 < attempts < ATTEMPTS:
+        if not 0 < attempts < MAX_ATTEMPTS:
             return None
         due = runs[0].status.detail["at"] + backoff(attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF)
         return runs[0] if self.platform.clock.now() >= due else None
 
-    def _starter(self, run: StoredResource) -> StoredResource | None:
+    def _find_trigger(self, run: StoredResource) -> StoredResource | None:
         """Returns the schedule or rule that triggered a run, or None if since edited or deleted."""
         kind, _, name = str(run.status.detail.get("by")).partition("/")
         trigger = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None

@@ -13,7 +13,7 @@ from tondo.app.catalog.run_status import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
-from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.retries import backoff
 from tondo.app.times import format_time, parse_time
 from tondo.features.durations import HOUR, MINUTE
@@ -28,7 +28,7 @@ class Materializations(Protocol):
     def start(self, view: str) -> bool:
         """Starts materializing a view. Returns False if another job is still running."""
 
-    def outcome(self, view: str) -> Outcome | None:
+    def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's last job, or None if it is still running."""
 
 
@@ -59,10 +59,13 @@ class ViewSchedules:
         busy = schedule.status.condition(_BUSY)
         was_busy = busy is not None and busy.status
         outcome = self.jobs.outcome(spec.view) if was_busy else None
-        is_busy, last = was_busy and outcome is None, _last_run(schedule, spec.view, outcome)
+        is_busy, last = (
+            was_busy and outcome is None,
+            _last_run_condition(schedule, spec.view, outcome),
+        )
         due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, f"for {spec.view}" if is_busy else "", now)
-        retry, retries = _retry(schedule, outcome, now)
+        retry, retries = _next_retry(schedule, outcome, now)
         if isinstance(decision, Wait) and retry is not None and now >= retry:
             decision = Begin("the last job timed out or was interrupted")
         if isinstance(decision, Begin) and not self.jobs.start(spec.view):
@@ -87,7 +90,9 @@ class ViewSchedules:
         return isinstance(decision, Begin)
 
 
-def _last_run(schedule: StoredResource, view: str, outcome: Outcome | None) -> Condition | None:
+def _last_run_condition(
+    schedule: StoredResource, view: str, outcome: JobOutcome | None
+) -> Condition | None:
     """Returns the last job's condition; ``outcome`` is set if a job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
@@ -96,7 +101,9 @@ def _last_run(schedule: StoredResource, view: str, outcome: Outcome | None) -> C
     return Condition("LastRunSucceeded", not failure, reason, text)
 
 
-def _retry(schedule: StoredResource, outcome: Outcome | None, now: int) -> tuple[int | None, int]:
+def _next_retry(
+    schedule: StoredResource, outcome: JobOutcome | None, now: int
+) -> tuple[int | None, int]:
     """Returns the next retry time (UTC µs) and the number of consecutive transient failures."""
     detail = schedule.status.detail
     retries = int(detail.get("retries", 0))

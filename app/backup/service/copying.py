@@ -24,12 +24,12 @@ from tondo.app.times import format_time
 HOME = "home"
 """The subfolder of a backup that holds the copied files."""
 BACKUP_MANIFEST, DIGESTS = "backup.json", "SHA256SUMS"
-_FORMAT = 1
+_FORMAT_VERSION = 1
 _CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
 _EXCLUDED = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
 """Caches and locks, which are not backed up."""
-_TEMPORARY = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
+_TEMPORARY_SUFFIXES = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
 
 class CopiedFile(NamedTuple):
@@ -72,7 +72,7 @@ class Copier:
     def _copy(self, file: Path, path: str) -> None:
         copy = self.target / path
         if path in self.copied:
-            if not _is_database(path) and _is_same(file, copy):
+            if not _is_database(path) and _is_unchanged(file, copy):
                 return
             copy.unlink()
         copy.parent.mkdir(parents=True, exist_ok=True)
@@ -86,7 +86,7 @@ class Copier:
             return None
         previous = self.earlier / path
         try:
-            if not _is_same(file, previous):
+            if not _is_unchanged(file, previous):
                 return None
             os.link(previous, copy)
         except OSError:  # the file is gone, or the file system has no hard links
@@ -124,11 +124,13 @@ def files_in(root: Path, name: str) -> Iterator[str]:
         yield name
         return
     for path in sorted((root / name).iterdir()):
-        if not path.name.startswith(".") and (path.is_dir() or not path.name.endswith(_TEMPORARY)):
+        if not path.name.startswith(".") and (
+            path.is_dir() or not path.name.endswith(_TEMPORARY_SUFFIXES)
+        ):
             yield from files_in(root, f"{name}/{path.name}")
 
 
-def _is_same(file: Path, copy: Path) -> bool:
+def _is_unchanged(file: Path, copy: Path) -> bool:
     """Checks whether a file and its copy have the same size and modification time."""
     file_stat, copy_stat = file.stat(), copy.stat()
     return (file_stat.st_size, file_stat.st_mtime_ns) == (copy_stat.st_size, copy_stat.st_mtime_ns)
@@ -164,7 +166,7 @@ class BackupManifest:
 
     at: str
     elsewhere: tuple[str, ...]
-    format: int = _FORMAT
+    format: int = _FORMAT_VERSION
 
 
 def file_timestamp(timestamp: int) -> str:
@@ -188,7 +190,7 @@ def read_backup_manifest(folder: Path) -> BackupManifest:
     """Reads a backup's manifest. Raises DamagedData, or BadInput if its format is too new."""
     try:
         data = orjson.loads((folder / BACKUP_MANIFEST).read_bytes())
-        if data["format"] > _FORMAT:
+        if data["format"] > _FORMAT_VERSION:
             raise BadInput(
                 f"{folder} was created by a newer release", "Upgrade Tondo to restore it."
             )

@@ -65,7 +65,7 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Progress
     Deletes nothing if a file was damaged, because an older backup may have an intact copy. Raises
     Conflict if another backup to the folder is in progress.
     """
-    home = existing_home(platform)
+    home = require_home(platform)
     if folder.resolve().is_relative_to(home):
         raise BadInput(f"{folder} is inside the home", "Use a folder on another disk.")
     folder.mkdir(parents=True, exist_ok=True)
@@ -77,7 +77,7 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Progress
     return backup
 
 
-def existing_home(platform: Platform) -> Path:
+def require_home(platform: Platform) -> Path:
     """Returns the home's path. Raises BadInput if it does not exist."""
     home = platform.home.root.resolve()
     if not home.is_dir():

@@ -21,7 +21,7 @@ import orjson
 
 from tondo.app.audit.results import AuditedAction
 from tondo.app.audit.service.log import is_deliberate_change
-from tondo.app.audit.service.rows import entry_row, event_row, later_outcomes, with_trainers
+from tondo.app.audit.service.rows import attribute_to_trainers, entry_row, event_row, later_outcomes
 from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import BackupManifest
 from tondo.app.backup.service.restoring import report_row
@@ -41,35 +41,37 @@ from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
 from tondo.training.gallery import Audit
 
-_KEYS = (KEY, "LlmKey")
+_KEY_KINDS = (KEY, "LlmKey")
 """The resource kinds that a restore does not roll back."""
-_EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
+_MUTATING_OUTCOMES = (DONE, INTERRUPTED, NOT_RECORDED)
 """The outcomes of operations that changed state or may have changed it."""
-_UNDONE = "undone by the restore at"
-_NOT_UNDONE = (*_KEYS, ACCESS, "Job", PLATFORM, "Work")
-_UNREADABLE = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
+_UNDO_NOTE = "undone by the restore at"
+_PRESERVED_KINDS = (*_KEY_KINDS, ACCESS, "Job", PLATFORM, "Work")
+_READ_ERRORS = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
 _identity = attrgetter("at", "actor", "action", "kind", "name")
 """The fields that identify an entry before and after it is carried over."""
 
 
-def carry_over(home: Platform, backup: Platform, manifest: BackupManifest) -> list[LostChange]:
+def preserve_audit_log(
+    home: Platform, backup: Platform, manifest: BackupManifest
+) -> list[LostChange]:
     """Copies the audit entries that are missing from the restored ``backup`` from ``home``.
 
     Returns rows for the restore report. Damaged entries are skipped, because rehashing would make
     them look genuine. Raises OSError.
     """
-    with suppress(*_UNREADABLE):
+    with suppress(*_READ_ERRORS):
         flush_audit_log(home, is_final=True)
     log_entries, is_intact = _read_log(home.home.changes)
     backed_up = Counter(map(_identity, _read_log(backup.home.changes)[0]))
     store_entries = list[AuditChange]()
     for read in (_catalog_entries, _registry_entries):
-        with suppress(*_UNREADABLE):  # the restore report lists unreadable stores
+        with suppress(*_READ_ERRORS):  # the restore report lists unreadable stores
             backed_up.update(map(_identity, read(backup)))
             store_entries += read(home)
     new_changes = list(_missing_changes(log_entries, backed_up))
     note = (
-        f"{_UNDONE} "
+        f"{_UNDO_NOTE} "
         f"{format_time(home.clock.now())}{', except on servers' if manifest.elsewhere else ''}"
     )
     entries = sorted(
@@ -78,20 +80,20 @@ def carry_over(home: Platform, backup: Platform, manifest: BackupManifest) -> li
     _append(backup.home.changes, [_mark_undone(each, note) for each in entries])
     damaged = [] if is_intact else [home.home.changes.name]
     damaged += _copy_gateway_logs(home, backup)
-    return list(_summary(new_changes, damaged))
+    return list(_summarize_changes(new_changes, damaged))
 
 
-def _summary(new_changes: list[AuditChange], damaged: list[str]) -> Iterator[LostChange]:
+def _summarize_changes(new_changes: list[AuditChange], damaged: list[str]) -> Iterator[LostChange]:
     """Yields one report row per subject and action, with the time of the latest change."""
     groups = defaultdict[tuple[str, str, str], list[AuditChange]](list)
     for change in new_changes:
-        is_lost = _UNDONE not in change.reason  # or else an earlier restore has reported it
+        is_lost = _UNDO_NOTE not in change.reason  # or else an earlier restore has reported it
         is_backup = (change.kind, change.name) == (PLATFORM, "backup")
-        if change.outcome in _EFFECTIVE and is_lost and not is_backup:
+        if change.outcome in _MUTATING_OUTCOMES and is_lost and not is_backup:
             groups[change.kind, change.name, change.action].append(change)
     for (kind, name, action), changes in groups.items():
         times = f", {len(changes):,} times" if len(changes) > 1 else ""
-        suffix = " (kept)" if kind in _KEYS else ""
+        suffix = " (kept)" if kind in _KEY_KINDS else ""
         yield report_row(kind.lower() or "model", name, f"{action}{times}{suffix}", changes[-1].at)
     for log in damaged:
         yield report_row("audit log", log, "damaged; some entries are only in the former home")
@@ -112,7 +114,11 @@ def _missing_changes(
 
 
 def _mark_undone(change: AuditChange, note: str) -> AuditChange:
-    if change.kind in _NOT_UNDONE or change.outcome not in _EFFECTIVE or _UNDONE in change.reason:
+    if (
+        change.kind in _PRESERVED_KINDS
+        or change.outcome not in _MUTATING_OUTCOMES
+        or _UNDO_NOTE in change.reason
+    ):
         return change
     return replace(change, reason="; ".join(filter(None, (change.reason, note))))
 
@@ -142,7 +148,7 @@ def _catalog_entries(platform: Platform) -> list[AuditChange]:
         events = catalog.events()
         outcomes = later_outcomes(events, catalog.list("Rule"))
     return [
-        _change(*event_row(e, outcomes.get(e.position, "")))
+        _to_audit_change(*event_row(e, outcomes.get(e.position, "")))
         for e in events
         if is_deliberate_change(e)
     ]
@@ -152,12 +158,12 @@ def _registry_entries(platform: Platform) -> list[AuditChange]:
     with platform.gallery() as gallery:
         entries = list(cast(Audit, gallery).entries())
     # Only the actor comes from the catalog, which may be what is damaged.
-    with suppress(*_UNREADABLE), platform.catalog() as catalog:
-        entries = with_trainers(catalog, entries)
-    return [_change(*entry_row(entry)) for entry in entries]
+    with suppress(*_READ_ERRORS), platform.catalog() as catalog:
+        entries = attribute_to_trainers(catalog, entries)
+    return [_to_audit_change(*entry_row(entry)) for entry in entries]
 
 
-def _change(at: int, row: AuditedAction) -> AuditChange:
+def _to_audit_change(at: int, row: AuditedAction) -> AuditChange:
     kind, _, name = row["subject"].partition("/") if "/" in row["subject"] else ("", "", "")
     outcome = INTERRUPTED if row["outcome"] == RUNNING else row["outcome"]
     change = AuditChange(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])

@@ -34,7 +34,7 @@ from tondo.features.offline.lake_place import CATALOG
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery.port import Audit
 
-CarryOver = Callable[[Platform, Platform, BackupManifest], Sequence[LostChange]]
+AuditLogMerger = Callable[[Platform, Platform, BackupManifest], Sequence[LostChange]]
 """Copies a home's newer audit entries into a restored backup, and summarizes them."""
 
 
@@ -53,7 +53,7 @@ class RestoreResult:
 
 
 def restore(
-    platform: Platform, place: Path, report: ProgressCallback, carry_over: CarryOver
+    platform: Platform, place: Path, report: ProgressCallback, carry_over: AuditLogMerger
 ) -> RestoreResult:
     """Replaces the home with a backup, or with the latest backup in a folder.
 
@@ -69,17 +69,19 @@ def restore(
     try:
         staging.mkdir(mode=0o700, parents=True)
         copy_and_verify(folder, staging, report)
-        _keep_keys(home, staging)
+        _preserve_api_keys(home, staging)
         lost = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
         previous_home = _swap_home(home, staging, platform.clock.now())
     except OSError as error:
-        raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
+        raise Unavailable(f"{home} was not restored: {error}", _RESTORE_FAILED_HINT) from error
     finally:
         shutil.rmtree(staging, ignore_errors=True)
     return RestoreResult(folder, manifest, previous_home, lost)
 
 
-_HINT = "Check the disk. If the home is a mount point, set TONDO_HOME to a folder inside it."
+_RESTORE_FAILED_HINT = (
+    "Check the disk. If the home is a mount point, set TONDO_HOME to a folder inside it."
+)
 
 
 def backup_locations(platform: Platform) -> list[str]:
@@ -119,7 +121,7 @@ def copy_and_verify(folder: Path, staging: Path, report: ProgressCallback) -> No
         )
 
 
-def _keep_keys(home: Path, staging: Path) -> None:
+def _preserve_api_keys(home: Path, staging: Path) -> None:
     """Preserves the current API keys, because the backup may contain revoked keys."""
     for name in ("keys", "llm/keys.json"):
         if not (home / "keys").exists() and not (home / name).exists():
@@ -155,7 +157,7 @@ def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
 
 
 def _lost_changes(
-    platform: Platform, copy: Path, backup: Path, carry_over: CarryOver
+    platform: Platform, copy: Path, backup: Path, carry_over: AuditLogMerger
 ) -> list[LostChange]:
     """Lists the changes made since the backup, and adds them to the restored audit log.
 
@@ -167,7 +169,7 @@ def _lost_changes(
         "registry": _lost_registry_entries,
         "tables": _lost_rows,
         "events": _lost_events,
-        "erasures": partial(_erasures, backup),
+        "erasures": partial(_lost_erasures, backup),
     }
     rows: list[LostChange] = []
     for name, compare in comparisons.items():
@@ -242,6 +244,6 @@ def _event_count(platform: Platform, stream: str) -> int:
         return sum(log.end(partition) for partition in range(log.partitions))
 
 
-def _erasures(backup: Path, current: Platform, restored: Platform) -> Iterator[LostChange]:
+def _lost_erasures(backup: Path, current: Platform, restored: Platform) -> Iterator[LostChange]:
     for erasure in undone_erasures(current.home.erasures, restored.home.erasures, backup):
         yield report_row("erasure", erasure, "must be done again: tondo features erase")

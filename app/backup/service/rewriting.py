@@ -26,7 +26,7 @@ from tondo.app.backup.service.stored import (
     download_backup,
     is_storage_url,
     list_remote_backups,
-    remove_unneeded,
+    remove_unreferenced_files,
     replace_remote_backup,
     to_local_path,
 )
@@ -41,13 +41,13 @@ class _Proof(TypedDict):
     left: list[str]
 
 
-Erase = Callable[[Platform], _Proof]
+EraseFunction = Callable[[Platform], _Proof]
 """Erases the entity from an installation, and returns the proof."""
 _UNREACHABLE = "not reachable from here: remove old backups"
 
 
 def erase_in_backups(
-    platform: Platform, erase: Erase, report: ProgressCallback
+    platform: Platform, erase: EraseFunction, report: ProgressCallback
 ) -> list[ErasedBackup]:
     """Erases the entity from all reachable backups, and reports the unreachable ones.
 
@@ -71,7 +71,7 @@ def has_leftovers(row: ErasedBackup) -> bool:
 
 
 def _erase_in_folder(
-    location: str, locations: Collection[str], erase: Erase, report: ProgressCallback
+    location: str, locations: Collection[str], erase: EraseFunction, report: ProgressCallback
 ) -> Iterator[ErasedBackup]:
     folder = to_local_path(location).absolute()
     if not folder.is_dir():
@@ -92,7 +92,7 @@ def _erase_in_folder(
 
 
 def _erase_in_storage(
-    platform: Platform, url: str, erase: Erase, report: ProgressCallback
+    platform: Platform, url: str, erase: EraseFunction, report: ProgressCallback
 ) -> Iterator[ErasedBackup]:
     storage = open_storage(url)
     try:
@@ -110,7 +110,7 @@ def _erase_in_storage(
 
     for name in names:
         yield _try_rewrite(f"{url}/{name}", partial(rewrite, name))
-    remove_unneeded(storage)
+    remove_unreferenced_files(storage)
 
 
 def _try_rewrite(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBackup:
@@ -121,7 +121,7 @@ def _try_rewrite(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBac
         return {"backup": backup, "rows": None, "left": f"{reason}: remove it"}
 
 
-def _rewrite_backup(backup: Path, erase: Erase, report: ProgressCallback) -> BackupCleanup:
+def _rewrite_backup(backup: Path, erase: EraseFunction, report: ProgressCallback) -> BackupCleanup:
     """Rewrites a backup if it contains any of the entity's data."""
     with TemporaryDirectory(dir=backup.parent, prefix=PARTIAL_PREFIX) as scratch:
         proof, clean_copy = _create_clean_copy(backup, Path(scratch), erase, report)
@@ -134,7 +134,7 @@ def _rewrite_backup(backup: Path, erase: Erase, report: ProgressCallback) -> Bac
 
 
 def _create_clean_copy(
-    backup: Path, scratch: Path, erase: Erase, report: ProgressCallback
+    backup: Path, scratch: Path, erase: EraseFunction, report: ProgressCallback
 ) -> tuple[BackupCleanup, Path | None]:
     """Writes a copy of a backup without the entity to ``scratch``.
 

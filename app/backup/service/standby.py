@@ -23,7 +23,12 @@ from tondo.app.backup.service.copying import (
     parse_digests,
     write_backup_manifest,
 )
-from tondo.app.backup.service.stored import FILES, list_remote_backups, remove_old, upload_manifest
+from tondo.app.backup.service.stored import (
+    FILES,
+    list_remote_backups,
+    prune_remote_backups,
+    upload_manifest,
+)
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_ownership_lock
@@ -39,10 +44,10 @@ _FOLDERS = (
 )
 _STORAGE_PREFIX = "home"
 _log = logging.getLogger("tondo.standby")
-Stamp = tuple[tuple[int, int], ...]
+FileFingerprint = tuple[tuple[int, int], ...]
 
 
-def is_kept(settings: Settings) -> bool:
+def is_standby_enabled(settings: Settings) -> bool:
     """Checks whether a standby copy is maintained, which requires all stores to be external."""
     return bool(settings.storage.url) and not single_node_settings(settings)
 
@@ -53,7 +58,7 @@ class Standby:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._storage = _standby_storage(platform.settings)
-        self._stamps: dict[str, Stamp] = {}
+        self._stamps: dict[str, FileFingerprint] = {}
         self._copied: dict[str, CopiedFile] = {}
 
     def update(self) -> None:
@@ -70,16 +75,16 @@ class Standby:
             now = self._platform.clock.now()
             write_backup_manifest(Path(scratch), BackupManifest(format_time(now), ()), files)
             upload_manifest(self._storage, file_timestamp(now), Path(scratch))
-        remove_old(self._storage, keep=1)
+        prune_remote_backups(self._storage, keep=1)
         self._copied = files
         self._stamps = {path: stamps[path] for path in files}
 
-    def _scan_files(self) -> Iterator[tuple[str, Stamp]]:
+    def _scan_files(self) -> Iterator[tuple[str, FileFingerprint]]:
         root = self._platform.home.root
         for folder in _FOLDERS:
             for path in files_in(root, folder) if (root / folder).exists() else ():
                 with suppress(FileNotFoundError):
-                    yield path, _stamp(root / path)
+                    yield path, _fingerprint(root / path)
 
     def _copy(self, path: str, remote_sizes: Mapping[str, int], copy: Path) -> CopiedFile:
         copied = copy_consistently(self._platform.home.root / path, path, copy)
@@ -97,7 +102,7 @@ def open_primary_platform(home: str) -> Platform:
     """
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
-    if platform.home.copied.exists() and is_kept(platform.settings):
+    if platform.home.copied.exists() and is_standby_enabled(platform.settings):
         take_over(platform.home, platform.settings)
     return platform
 
@@ -110,7 +115,7 @@ def take_over(home: Home, settings: Settings) -> str:
     with home_ownership_lock(home):
         if home.keys.exists() and not home.copied.exists():
             return ""
-        timestamp = _fetch(home, settings)
+        timestamp = _download_standby_copy(home, settings)
         home.copied.unlink(missing_ok=True)
     if timestamp:
         _log.warning(
@@ -119,7 +124,7 @@ def take_over(home: Home, settings: Settings) -> str:
     return timestamp
 
 
-def _fetch(home: Home, settings: Settings) -> str:
+def _download_standby_copy(home: Home, settings: Settings) -> str:
     storage = _standby_storage(settings)
     latest = next(iter(list_remote_backups(storage)[-1:]), "")
     if not latest:
@@ -141,7 +146,7 @@ def _standby_storage(settings: Settings) -> Storage:
     return open_storage(settings.storage.url).at(_STORAGE_PREFIX)
 
 
-def _stamp(file: Path) -> Stamp:
+def _fingerprint(file: Path) -> FileFingerprint:
     """Returns the modification time and size of a file and of its write-ahead log, if any."""
     log = file.with_name(f"{file.name}-wal")
     stats = [file.stat(), *([log.stat()] if log.exists() else [])]

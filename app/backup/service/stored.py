@@ -18,7 +18,7 @@ from tondo.app.backup.service.copying import (
     parse_digests,
     read_digests,
 )
-from tondo.app.backup.service.making import Backup, back_up, existing_home
+from tondo.app.backup.service.making import Backup, back_up, require_home
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.system.progress import ProgressCallback
@@ -26,17 +26,17 @@ from tondo.features.system.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 
 FILES = "files"
-_DISK = "file://"
+_FILE_SCHEME = "file://"
 
 
 def is_storage_url(location: str) -> bool:
     """Checks whether a location is an object storage URL rather than a local path."""
-    return "://" in location and not location.startswith(_DISK)
+    return "://" in location and not location.startswith(_FILE_SCHEME)
 
 
 def to_local_path(location: str) -> Path:
     """Converts a local path or ``file://`` URL to a Path."""
-    return Path(location.removeprefix(_DISK))
+    return Path(location.removeprefix(_FILE_SCHEME))
 
 
 def back_up_to_storage(
@@ -47,7 +47,7 @@ def back_up_to_storage(
     Needs disk space for a temporary copy next to the home. The folder must not be shared with
     another installation.
     """
-    existing_home(platform)
+    require_home(platform)
     lock = WriterLock(platform.home.run / "backup.lock", "tondo backup")
     try:
         with _scratch_folder(platform, "backup") as folder:
@@ -55,7 +55,7 @@ def back_up_to_storage(
             storage, copy = open_storage(url.rstrip("/")), Path(backup.place)
             new_bytes = _upload(storage, copy, report)
             if keep is not None and not backup.damaged:
-                remove_old(storage, keep)
+                prune_remote_backups(storage, keep)
     finally:
         lock.release()
     return replace(backup, place=f"{url.rstrip('/')}/{copy.name}", new_bytes=new_bytes)
@@ -135,15 +135,15 @@ def _remove(storage: Storage, name: str) -> None:
     storage.remove(name)
 
 
-def remove_old(storage: Storage, keep: int) -> None:
+def prune_remote_backups(storage: Storage, keep: int) -> None:
     """Deletes all but the latest ``keep`` backups, then any unreferenced files."""
     if all(storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)[-keep:]):
         for name in list_remote_backups(storage)[:-keep]:
             _remove(storage, name)
-        remove_unneeded(storage)
+        remove_unreferenced_files(storage)
 
 
-def remove_unneeded(storage: Storage) -> None:
+def remove_unreferenced_files(storage: Storage) -> None:
     """Deletes unreferenced files. Does nothing if a backup's file list is missing."""
     listings = [storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)]
     if not all(listings):

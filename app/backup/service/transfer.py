@@ -30,7 +30,10 @@ def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Pat
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
     local_settings = settings.model_copy(
-        update={name: getattr(settings, name).model_copy(update={"url": ""}) for name in _SERVERS}
+        update={
+            name: getattr(settings, name).model_copy(update={"url": ""})
+            for name in _SERVER_SETTINGS
+        }
     )
     local_platform = replace(platform, settings=local_settings)
     if back:
@@ -40,7 +43,7 @@ def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Pat
     return _archive_local_files(local_platform.home, local_platform.clock)
 
 
-_SERVERS = ("state", "storage")
+_SERVER_SETTINGS = ("state", "storage")
 
 
 def _copy(source: Platform, target: Platform, report: ProgressCallback) -> None:

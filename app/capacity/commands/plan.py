@@ -97,13 +97,13 @@ def capacity(
     )
     plan = make_plan(load, measurements, table, settings)
     show_one(
-        _data(load, plan, table.currency),
+        _plan_to_json(load, plan, table.currency),
         Output.json if json else output,
         lambda: "\n".join(lines(load, plan, table)),
     )
 
 
-def _data(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
+def _plan_to_json(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
     """Converts a plan to its JSON representation."""
     reads = plan.replicas.reads
     return {

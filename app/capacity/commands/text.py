@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.capacity.service.nodes import Nodes
+from tondo.app.capacity.service.nodes import NodeGroup
 from tondo.app.capacity.service.plan import Plan
 from tondo.app.capacity.service.prices import NodeType, Prices
 from tondo.app.capacity.service.workload import Workload
@@ -23,28 +23,31 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
         f"{format_count(load.views, 'view')}: {format_count(replicas.number, 'replica')}, "
         f"{replicas.cpu_us:,.0f} µs of CPU time for each prediction"
     )
-    yield from _table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
-        [row.kind, _format_node_count(row), _size(prices.nodes[row.kind]),
+    yield from _format_table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
+        [row.kind, _format_node_count(row), _format_node_size(prices.nodes[row.kind]),
          _format_requirements(row),
-         _price(cost, prices), row.decided_by]
+         _format_price(cost, prices), row.decided_by]
         for row, cost in zip(plan.nodes, plan.monthly, strict=True)
     ])  # fmt: skip
-    yield from _table("READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _reads(load, plan))
+    yield from _format_table("READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _reads(load, plan))
     yield ""
     yield (
-        f"STORAGE  at most {_bytes(plan.storage_bytes)} in the lake after {load.retention_days:g} "
-        f"days: {_price(plan.storage_monthly, prices)} per month"
+        f"STORAGE  at most {_format_bytes(plan.storage_bytes)} in the lake after "
+        f"{load.retention_days:g} "
+        f"days: {_format_price(plan.storage_monthly, prices)} per month"
     )
-    yield from _table("BREAKS FIRST", ["LOAD", "BECAUSE", "WHAT TO DO"], [
+    yield from _format_table("BREAKS FIRST", ["LOAD", "BECAUSE", "WHAT TO DO"], [
         [row.part, _format_utilization(row.load), row.why, row.then if row.load > 1 else "nothing"]
         for row in plan.limits
     ])  # fmt: skip
-    yield from _table("MEASURED", ["VALUE", "BY"], [
+    yield from _format_table("MEASURED", ["VALUE", "BY"], [
         [row.name, f"{row.value:,.6g}", row.source] for row in plan.measured
     ])  # fmt: skip
 
 
-def _table(name: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def _format_table(
+    name: str, columns: Sequence[str], rows: Sequence[Sequence[str]]
+) -> Iterator[str]:
     yield ""
     yield from align_columns([[name, *columns], *rows])
 
@@ -59,29 +62,29 @@ def _reads(load: Workload, plan: Plan) -> list[list[str]]:
     ]
 
 
-def _format_node_count(nodes: Nodes) -> str:
+def _format_node_count(nodes: NodeGroup) -> str:
     return f"{nodes.number:,}" + (f" ({nodes.spare:,} spare)" if nodes.spare else "")
 
 
-def _size(node: NodeType) -> str:
+def _format_node_size(node: NodeType) -> str:
     return f"{node.cpus} CPUs, {node.memory_gb:g} GB, disk {node.disk_gb:g} GB"
 
 
-def _format_requirements(nodes: Nodes) -> str:
+def _format_requirements(nodes: NodeGroup) -> str:
     """Formats the total cores and bytes required, or a dash if they were not measured."""
     parts = [f"{nodes.cpus:,.0f} cores"] if nodes.cpus else []
-    return ", ".join([*parts, *([_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
+    return ", ".join([*parts, *([_format_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
 
 
 def _format_utilization(load: float) -> str:
     return f"{load:.0%}" if load < _MAX_LOAD_AS_PERCENT else f"{load:,.0f} times"
 
 
-def _price(cost: float | None, prices: Prices) -> str:
+def _format_price(cost: float | None, prices: Prices) -> str:
     return _UNKNOWN if cost is None else f"{cost:,.0f} {prices.currency}".strip()
 
 
-def _bytes(count: float) -> str:
+def _format_bytes(count: float) -> str:
     units = list(_UNITS)
     while count >= 999.5 and len(units) > 1:
         count, units = count / 1000, units[1:]

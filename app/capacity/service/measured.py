@@ -17,7 +17,7 @@ _HINT = "Create a report with tondo bench NAME --json FILE."
 
 
 @dataclass(frozen=True, slots=True)
-class Figure:
+class BenchmarkValue:
     """A named benchmark measurement and the report it came from."""
 
     name: str
@@ -32,8 +32,8 @@ class Measurements:
     ``used`` records the measurements that were read.
     """
 
-    figures: Mapping[str, Figure]
-    used: dict[str, Figure] = field(default_factory=dict)
+    figures: Mapping[str, BenchmarkValue]
+    used: dict[str, BenchmarkValue] = field(default_factory=dict)
 
     def __getitem__(self, name: str) -> float:
         """Returns a measurement's value and marks it as used."""
@@ -46,14 +46,14 @@ def load_measurements(file: Path | None = None) -> Measurements:
 
     Raises BadInput if the file is not a ``tondo bench`` report.
     """
-    defaults: dict[str, Figure] = {}
+    defaults: dict[str, BenchmarkValue] = {}
     for report in orjson.loads(_DEFAULTS.read_bytes()):
-        defaults |= _figures(report, f"benchmark of {report['date']}")
+        defaults |= _extract_measurements(report, f"benchmark of {report['date']}")
     if file is None:
         return Measurements(defaults)
-    overrides: dict[str, Figure] = {}
-    for report in _reports(file):
-        overrides |= _figures(report, file.name)
+    overrides: dict[str, BenchmarkValue] = {}
+    for report in _read_reports(file):
+        overrides |= _extract_measurements(report, file.name)
     common = overrides.keys() & defaults.keys()
     if not common:
         benchmarks = ", ".join(sorted({name.partition(".")[0] for name in defaults}))
@@ -64,7 +64,7 @@ def load_measurements(file: Path | None = None) -> Measurements:
     return Measurements(defaults | {name: overrides[name] for name in common})
 
 
-def _reports(file: Path) -> list[Mapping[str, Any]]:
+def _read_reports(file: Path) -> list[Mapping[str, Any]]:
     try:
         content = orjson.loads(file.read_bytes())
     except ValueError as error:
@@ -76,10 +76,10 @@ def _reports(file: Path) -> list[Mapping[str, Any]]:
     return reports
 
 
-def _figures(report: Mapping[str, Any], source: str) -> dict[str, Figure]:
+def _extract_measurements(report: Mapping[str, Any], source: str) -> dict[str, BenchmarkValue]:
     """Extracts a report's positive numbers, skipping unmeasured (null) values."""
     return {
-        name: Figure(name, float(value), source)
+        name: BenchmarkValue(name, float(value), source)
         for name, value in _flatten(report["values"], str(report.get("name")))
         if isinstance(value, int | float) and not isinstance(value, bool) and value > 0
     }

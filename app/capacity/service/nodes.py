@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.app.capacity.service.caches import Popularity
 from tondo.app.capacity.service.measured import Measurements
 from tondo.app.capacity.service.prices import Kind, NodeType, Prices
-from tondo.app.capacity.service.serving import SHARED_CACHE_S, Replicas
+from tondo.app.capacity.service.serving import SHARED_CACHE_S, ReplicaEstimate
 from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
@@ -23,7 +23,7 @@ _AGGREGATIONS = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Nodes:
+class NodeGroup:
     """The required nodes of one kind. ``number`` includes the ``spare`` nodes.
 
     ``cpus`` (cores) and ``bytes`` (memory, or disk for Cassandra and Kafka) are totals across the
@@ -40,11 +40,11 @@ class Nodes:
 
 def serving_nodes(
     load: Workload,
-    replicas: Replicas,
+    replicas: ReplicaEstimate,
     benchmarks: Measurements,
     prices: Prices,
     object_store_bytes: int,
-) -> Nodes:
+) -> NodeGroup:
     """Sizes serving nodes: a core per replica or worker, plus one for HAProxy and Ray."""
     node, workers = prices.nodes["serving"], _stream_workers(load, benchmarks)
     processes = replicas.number + workers
@@ -61,9 +61,9 @@ def serving_nodes(
     }
     reason = min(max_processes, key=lambda name: max_processes[name])
     number = math.ceil(processes / max(1, math.floor(max_processes[reason])))
-    spare = spares(number, load.node_availability, load.availability)
+    spare = spare_node_count(number, load.node_availability, load.availability)
     text = f"{reason}: {replicas.number:,} replicas, {workers:,} stream workers"
-    return Nodes("serving", number + spare, spare, processes, processes * process_bytes, text)
+    return NodeGroup("serving", number + spare, spare, processes, processes * process_bytes, text)
 
 
 def _stream_workers(load: Workload, benchmarks: Measurements) -> int:
@@ -75,22 +75,22 @@ def _stream_workers(load: Workload, benchmarks: Measurements) -> int:
 
 def cache_nodes(
     load: Workload,
-    replicas: Replicas,
+    replicas: ReplicaEstimate,
     popularity: Popularity,
     benchmarks: Measurements,
     prices: Prices,
-) -> Nodes:
+) -> NodeGroup:
     """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
     cells = load.views * popularity.held(load.predictions_per_s, SHARED_CACHE_S)
     size = cells * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
     cpus = load.predictions_per_s * replicas.reads.cache.server_us / 1e6
     memory = size / (prices.nodes["redis"].memory_gb * GB)
-    return _nodes("redis", {"CPU": cpus / TARGET_LOAD, "memory": memory}, cpus, size)
+    return _size_group("redis", {"CPU": cpus / TARGET_LOAD, "memory": memory}, cpus, size)
 
 
 def store_nodes(
-    load: Workload, replicas: Replicas, benchmarks: Measurements, prices: Prices
-) -> Nodes:
+    load: Workload, replicas: ReplicaEstimate, benchmarks: Measurements, prices: Prices
+) -> NodeGroup:
     """Sizes Cassandra, with enough replicas to meet the availability target.
 
     Assumes that each quorum member bears the full cost of a read, and each replica the full cost of
@@ -107,25 +107,25 @@ def store_nodes(
     scale = max(1.0, load.features / load.views / _AGGREGATIONS)
     entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
     size = load.entities * load.views * entity_bytes * _VERSIONS * number
-    needed = {"CPU": cpus / TARGET_LOAD / node.cpus, "disk": size / _disk(node)}
-    return _nodes("cassandra", needed | {f"{number} copies": number}, cpus, size)
+    needed = {"CPU": cpus / TARGET_LOAD / node.cpus, "disk": size / _usable_disk_bytes(node)}
+    return _size_group("cassandra", needed | {f"{number} copies": number}, cpus, size)
 
 
-def log_nodes(load: Workload, prices: Prices) -> Nodes:
+def log_nodes(load: Workload, prices: Prices) -> NodeGroup:
     """Sizes Kafka by disk space. Broker CPU usage was not measured."""
     number = replication_factor(load.node_availability, load.availability)
     size = load.events_per_s * load.event_bytes * load.retention_days * DAY_S * number
-    needed = {"disk": size / _disk(prices.nodes["kafka"]), f"{number} copies": number}
-    return _nodes("kafka", needed, 0, size)
+    needed = {"disk": size / _usable_disk_bytes(prices.nodes["kafka"]), f"{number} copies": number}
+    return _size_group("kafka", needed, 0, size)
 
 
-def _nodes(kind: Kind, needed: Mapping[str, float], cpus: float, size: float) -> Nodes:
+def _size_group(kind: Kind, needed: Mapping[str, float], cpus: float, size: float) -> NodeGroup:
     """Sizes a node group by its most constrained resource."""
     reason = max(needed, key=lambda name: needed[name])
-    return Nodes(kind, max(1, math.ceil(needed[reason])), 0, cpus, size, reason)
+    return NodeGroup(kind, max(1, math.ceil(needed[reason])), 0, cpus, size, reason)
 
 
-def _disk(node: NodeType) -> float:
+def _usable_disk_bytes(node: NodeType) -> float:
     return _MAX_DISK_UTILIZATION * node.disk_gb * GB
 
 
@@ -143,7 +143,7 @@ def cluster_availability(nodes: int, needed: int, uptime: float) -> float:
     )  # fmt: skip
 
 
-def spares(needed: int, uptime: float, availability: float) -> int:
+def spare_node_count(needed: int, uptime: float, availability: float) -> int:
     """Returns the minimum number of spare nodes that meets the availability target."""
     count = 0
     while cluster_availability(needed + count, needed, uptime) < availability:

@@ -7,18 +7,18 @@ from dataclasses import dataclass
 from math import floor, log10
 
 from tondo.app.capacity.service.caches import Popularity
-from tondo.app.capacity.service.measured import Figure, Measurements
+from tondo.app.capacity.service.measured import BenchmarkValue, Measurements
 from tondo.app.capacity.service.nodes import (
     DAY_S,
     GB,
-    Nodes,
+    NodeGroup,
     cache_nodes,
     log_nodes,
     serving_nodes,
     store_nodes,
 )
 from tondo.app.capacity.service.prices import Prices
-from tondo.app.capacity.service.serving import Replicas, plan_replicas
+from tondo.app.capacity.service.serving import ReplicaEstimate, plan_replicas
 from tondo.app.capacity.service.workload import Workload
 from tondo.app.installation.settings import ServingSettings, Settings
 
@@ -27,11 +27,11 @@ _RAY_NODES = 2_000
 
 https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md
 """
-_SPLIT = "Split the models across multiple installations."
+_SPLIT_HINT = "Split the models across multiple installations."
 
 
 @dataclass(frozen=True, slots=True)
-class Limit:
+class Bottleneck:
     """A potential bottleneck, its utilization (1 is saturated) and the remedy."""
 
     part: str
@@ -48,13 +48,13 @@ class Plan:
     retention period. Unknown prices are None.
     """
 
-    replicas: Replicas
-    nodes: Sequence[Nodes]
+    replicas: ReplicaEstimate
+    nodes: Sequence[NodeGroup]
     monthly: Sequence[float | None]
     storage_bytes: float
     storage_monthly: float | None
-    limits: Sequence[Limit]
-    measured: Sequence[Figure]
+    limits: Sequence[Bottleneck]
+    measured: Sequence[BenchmarkValue]
 
     @property
     def total(self) -> float | None:
@@ -70,7 +70,7 @@ def make_plan(load: Workload, benchmarks: Measurements, prices: Prices, settings
     replicas = plan_replicas(load, popularity, benchmarks, settings.serving.model_bytes)
     serving = serving_nodes(load, replicas, benchmarks, prices, settings.ray.object_store_bytes)
     nodes = [
-        Nodes("head", 1, 0, 0, 0, "one, without replicas"),
+        NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
         serving,
         cache_nodes(load, replicas, popularity, benchmarks, prices),
         store_nodes(load, replicas, benchmarks, prices),
@@ -90,55 +90,56 @@ def make_plan(load: Workload, benchmarks: Measurements, prices: Prices, settings
         monthly=[prices.monthly(each.kind, each.number, cpu_hour) for each in nodes],
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
-        limits=_limits(load, replicas, serving.number, benchmarks, settings.serving),
+        limits=_find_bottlenecks(load, replicas, serving.number, benchmarks, settings.serving),
         measured=sorted(benchmarks.used.values(), key=lambda figure: figure.name),
     )
 
 
-def _limits(
+def _find_bottlenecks(
     load: Workload,
-    replicas: Replicas,
+    replicas: ReplicaEstimate,
     nodes: int,
     benchmarks: Measurements,
     settings: ServingSettings,
-) -> list[Limit]:
+) -> list[Bottleneck]:
     """Returns the bottlenecks, highest utilization first."""
     rate, ports = load.predictions_per_s, settings.last_replica_port - settings.first_replica_port
     logged = rate * load.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
     limits = [
-        Limit(
+        Bottleneck(
             "the prediction writer", logged, "one process commits the log of all replicas",
-            f"Set serving.log_rate to {_short(load.log_rate / logged)} or less." if logged else "",
+            f"Set serving.log_rate to {_format_floor(load.log_rate / logged)} or less."
+            if logged else "",
         ),
-        Limit(
+        Bottleneck(
             "the event writer", load.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
             "one process appends all events that are sent over HTTP",
             "Send events to several installations.",
         ),
-        Limit(
+        Bottleneck(
             "the shared cache", rate * replicas.reads.cache.server_us / 1e6,
             "Redis uses one core", "Point online.cache_redis_url to a Redis Cluster.",
         ),
-        Limit(
+        Bottleneck(
             "the ports of replicas", replicas.number / (ports + 1),
             "each replica needs a port, starting at serving.first_replica_port",
             "Set serving.last_replica_port.",
         ),
-        Limit(
+        Bottleneck(
             "HAProxy's health checks",
             replicas.number * benchmarks["serving.haproxy_cpu_us_per_prediction"] / 1e6,
             "each node checks every replica once a second; a check costs as much as a prediction",
-            _SPLIT,
+            _SPLIT_HINT,
         ),
-        Limit(
+        Bottleneck(
             "the nodes of a Ray cluster", nodes / _RAY_NODES, f"Ray is tested with {_RAY_NODES:,}",
-            _SPLIT,
+            _SPLIT_HINT,
         ),
     ]  # fmt: skip
     return sorted(limits, key=lambda limit: -limit.load)
 
 
-def _short(number: float) -> str:
+def _format_floor(number: float) -> str:
     """Formats a number, rounded down to two significant digits."""
     unit = 10.0 ** (floor(log10(number)) - 1)
     return f"{floor(number / unit) * unit:.2g}"

@@ -15,7 +15,7 @@ from tondo.app.installation.settings import CONFIGS
 from tondo.features.values.yaml_text import read_yaml_text
 
 _DEFAULTS = CONFIGS / "capacity" / "nodes.yaml"
-_HOURS_A_MONTH = 730
+_HOURS_PER_MONTH = 730
 _HINT = "Use this format: nodes: {serving: {cpus: 16, memory_gb: 32, hour: 0.8}}"
 Kind = Literal["head", "serving", "redis", "cassandra", "kafka"]
 _Size = Annotated[float, Field(gt=0, allow_inf_nan=False)]
@@ -49,7 +49,7 @@ class Prices(BaseModel):
         """
         node = self.nodes[kind]
         hourly_price = node.hour if node.hour is not None else node.cpus * cpu_hour or None
-        return None if hourly_price is None else number * hourly_price * _HOURS_A_MONTH
+        return None if hourly_price is None else number * hourly_price * _HOURS_PER_MONTH
 
 
 def load_prices(file: Path | None = None) -> Prices:

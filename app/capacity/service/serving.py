@@ -20,7 +20,7 @@ _MAX_ITERATIONS = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Tier:
+class TierLoad:
     """The read load on a cache or store, with CPU time (µs) per prediction.
 
     ``read_by`` is the fraction of predictions that reach this tier, and ``missing`` is the fraction
@@ -34,25 +34,25 @@ class Tier:
 
 
 @dataclass(frozen=True, slots=True)
-class Reads:
+class ReadLoad:
     """The read load on the shared cache and the online store."""
 
-    cache: Tier
-    store: Tier
+    cache: TierLoad
+    store: TierLoad
 
 
 @dataclass(frozen=True, slots=True)
-class Replicas:
+class ReplicaEstimate:
     """The required replica count, CPU time per prediction (µs) and resulting read load."""
 
     number: int
     cpu_us: float
-    reads: Reads
+    reads: ReadLoad
 
 
 def plan_replicas(
     load: Workload, popularity: Popularity, benchmarks: Measurements, model_bytes: int
-) -> Replicas:
+) -> ReplicaEstimate:
     """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
 
     Adding replicas lowers each local cache's hit rate, so the count is raised until it converges.
@@ -67,7 +67,7 @@ def plan_replicas(
         if needed <= number:
             break
         number = needed
-    return Replicas(number, cpu_us, reads)
+    return ReplicaEstimate(number, cpu_us, reads)
 
 
 def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
@@ -85,19 +85,21 @@ def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
 
 def plan_reads(
     load: Workload, popularity: Popularity, benchmarks: Measurements, replicas: float
-) -> Reads:
+) -> ReadLoad:
     """Estimates shared cache and store reads for the given number of replicas."""
     rate, total_hit_rate = load.predictions_per_s, load.hit_rate
     if total_hit_rate is None:
         total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_S)
     local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
-    return Reads(
-        cache=_tier("online-store.redis_cache", load.views, 1 - local_hit_rate, benchmarks),
-        store=_tier("online-store.cassandra", load.views, 1 - total_hit_rate, benchmarks),
+    return ReadLoad(
+        cache=_estimate_tier(
+            "online-store.redis_cache", load.views, 1 - local_hit_rate, benchmarks
+        ),
+        store=_estimate_tier("online-store.cassandra", load.views, 1 - total_hit_rate, benchmarks),
     )
 
 
-def _tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> Tier:
+def _estimate_tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> TierLoad:
     """Estimates a tier's load, assuming independent misses and a linear cost per view."""
     read_by = 1 - (1 - miss_rate) ** views
 
@@ -108,4 +110,4 @@ def _tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> 
         per_view_us = max(0.0, (five_views_us - one_view_us) / (_MAX_VIEWS - _MIN_VIEWS))
         return max(0.0, one_view_us - per_view_us) * read_by + per_view_us * views * miss_rate
 
-    return Tier(miss_rate, read_by, cost("client"), cost("server"))
+    return TierLoad(miss_rate, read_by, cost("client"), cost("server"))

@@ -12,16 +12,24 @@ from tondo.app.catalog.deployment_status import (
     Replica,
     RolloutProgress,
 )
-from tondo.app.deployments.policy.dedicated_replicas import Stage, next_stage, served_by
-from tondo.app.deployments.policy.rollout import split_of, stage_at
-from tondo.app.deployments.policy.state_machine import Deployment, advance, outage_of
+from tondo.app.deployments.policy.dedicated_replicas import (
+    ReplicaStage,
+    describe_placement,
+    next_stage,
+)
+from tondo.app.deployments.policy.rollout import stage_at, traffic_split
+from tondo.app.deployments.policy.state_machine import Deployment, advance, describe_outage
 from tondo.app.experiments.policy.arms import ServedArms
 from tondo.serving.arms.split import CURRENT, Split, serving_name
-from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
+from tondo.serving.capacity.dedicated_replicas import (
+    NO_RESOURCES,
+    DedicatedAppStatus,
+    ReplicaResources,
+)
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ServedModelVersion:
     """A model version that the replicas should serve.
 
     ``tier`` is its priority, with 1 the highest. Each rollout or experiment arm is served under a
@@ -37,7 +45,7 @@ class Served:
 
 
 @dataclass(frozen=True, slots=True)
-class Desired:
+class DesiredCluster:
     """The desired cluster state.
 
     Attributes:
@@ -56,7 +64,7 @@ class Desired:
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class ObservedCluster:
     """The observed cluster state.
 
     Attributes:
@@ -73,13 +81,13 @@ class Observed:
 
     progress: Mapping[str, RolloutProgress] = field(default_factory=dict)
     targets: Mapping[str, Candidate | str] = field(default_factory=dict)
-    pushed: tuple[Served, ...] = ()
+    pushed: tuple[ServedModelVersion, ...] = ()
     pushed_services: str = ""
     generation: int = 0
     replicas: Sequence[Replica] | None = None
     actors: frozenset[str] = frozenset()
     crowded: frozenset[str] = frozenset()
-    own: Mapping[str, Own] | None = field(default_factory=dict)
+    own: Mapping[str, DedicatedAppStatus] | None = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +106,7 @@ class Push:
     ``services`` is a digest of the feature services.
     """
 
-    models: tuple[Served, ...]
+    models: tuple[ServedModelVersion, ...]
     services: str
 
 
@@ -121,8 +129,8 @@ class MoveOwn:
     """An action that advances a model's dedicated replicas to the next lifecycle stage."""
 
     model: str
-    to: Stage
-    needs: Needs
+    to: ReplicaStage
+    needs: ReplicaResources
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +149,11 @@ Action = Validate | Push | StartActor | StopActor | MoveOwn | Remember
 
 
 def reconcile(
-    desired: Desired, observed: Observed, now: int, *, staging_timeout: int = 60_000_000
+    desired: DesiredCluster,
+    observed: ObservedCluster,
+    now: int,
+    *,
+    staging_timeout: int = 60_000_000,
 ) -> tuple[Action, ...]:
     """Returns the next actions needed to reach the desired state, if any.
 
@@ -157,16 +169,16 @@ def reconcile(
             target = f"deployment {owner} already serves as {deployment.model}"
         before = observed.progress.get(deployment.name, RolloutProgress())
         after = advance(deployment, before, target, observed.replicas, now, staging_timeout)
-        outage = outage_of(deployment.model, after, observed.replicas)
+        outage = describe_outage(deployment.model, after, observed.replicas)
         states[deployment.name] = after if outage == after.outage else replace(after, outage=outage)
         if owner != deployment.name:
             hint = f"Use a different model name, or run: tondo delete Deployment/{deployment.name}"
             states[deployment.name] = replace(states[deployment.name], hint=hint)
-    served_models = _models(desired, states)
+    served_models = _models_to_serve(desired, states)
     dedicated_models = desired.own & {each.model for each in served_models}
     if observed.own is not None:
         for deployment in desired.deployments:
-            placement = served_by(
+            placement = describe_placement(
                 deployment.model in dedicated_models, observed.own.get(deployment.model)
             )
             states[deployment.name] = replace(states[deployment.name], apart=placement)
@@ -185,7 +197,7 @@ def reconcile(
 
 
 def _progress_actions(
-    states: Mapping[str, RolloutProgress], observed: Observed
+    states: Mapping[str, RolloutProgress], observed: ObservedCluster
 ) -> Iterator[Action]:
     for name, progress in states.items():
         before = observed.progress.get(name, RolloutProgress())
@@ -193,7 +205,9 @@ def _progress_actions(
             yield Remember(name, progress, before)
 
 
-def _validate_actions(desired: Desired, states: Mapping[str, RolloutProgress]) -> Iterator[Action]:
+def _validate_actions(
+    desired: DesiredCluster, states: Mapping[str, RolloutProgress]
+) -> Iterator[Action]:
     for deployment in desired.deployments:
         progress = states[deployment.name]
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
@@ -202,7 +216,7 @@ def _validate_actions(desired: Desired, states: Mapping[str, RolloutProgress]) -
 
 
 def _push_actions(
-    models: tuple[Served, ...], services: str, observed: Observed
+    models: tuple[ServedModelVersion, ...], services: str, observed: ObservedCluster
 ) -> Iterator[Action]:
     is_pushed = (observed.pushed, observed.pushed_services) == (models, services)
     replicas = observed.replicas or ()
@@ -213,7 +227,9 @@ def _push_actions(
 
 
 def _dedicated_replica_actions(
-    desired: frozenset[str], existing: Mapping[str, Own] | None, needs: Mapping[str, Needs]
+    desired: frozenset[str],
+    existing: Mapping[str, DedicatedAppStatus] | None,
+    needs: Mapping[str, ReplicaResources],
 ) -> Iterator[Action]:
     if existing is None:
         return
@@ -225,8 +241,10 @@ def _dedicated_replica_actions(
             yield MoveOwn(model, stage, resources if replicas is None else replicas.needs)
 
 
-def _models(desired: Desired, states: Mapping[str, RolloutProgress]) -> tuple[Served, ...]:
-    versions_by_model: dict[str, tuple[Served, ...]] = {}
+def _models_to_serve(
+    desired: DesiredCluster, states: Mapping[str, RolloutProgress]
+) -> tuple[ServedModelVersion, ...]:
+    versions_by_model: dict[str, tuple[ServedModelVersion, ...]] = {}
     for deployment in sorted(desired.deployments, key=lambda each: each.name, reverse=True):
         experiment = desired.arms.get(deployment.model)
         if served_model := _served_versions(deployment, states[deployment.name], experiment):
@@ -240,7 +258,7 @@ def _models(desired: Desired, states: Mapping[str, RolloutProgress]) -> tuple[Se
 
 def _served_versions(
     deployment: Deployment, progress: RolloutProgress, experiment: ServedArms | None
-) -> tuple[Served, ...]:
+) -> tuple[ServedModelVersion, ...]:
     """Returns the versions to serve for a deployment.
 
     These are the current version plus either the rollout candidate or, if no rollout is in
@@ -254,26 +272,31 @@ def _served_versions(
     )
     if current_version is None:
         return ()
-    current = Served(deployment.model, current_version.version, current_version.digest, tier)
+    current = ServedModelVersion(
+        deployment.model, current_version.version, current_version.digest, tier
+    )
     stage = None if new_version is None else stage_at(spec, progress.stage)
     if new_version is None or spec is None or stage is None:
         if experiment is None:
             return (current,)
         split = replace(experiment.split, late_us=deployment.late_us)
         arms = (
-            Served(name, v.version, v.digest, tier, label) for name, label, v in experiment.arms
+            ServedModelVersion(name, v.version, v.digest, tier, label)
+            for name, label, v in experiment.arms
         )
         return replace(current, split=split), *arms
     name = serving_name(deployment.model, stage.arm)
-    candidate = Served(name, new_version.version, new_version.digest, tier, stage.arm)
+    candidate = ServedModelVersion(name, new_version.version, new_version.digest, tier, stage.arm)
     if progress.phase == STAGING:
         return current, candidate
     salt = f"{deployment.name}:{new_version.version}"
-    split = split_of(spec, stage, deployment.model, salt, deployment.late_us)
+    split = traffic_split(spec, stage, deployment.model, salt, deployment.late_us)
     return replace(current, split=split), candidate
 
 
-def _is_out_of_sync(models: Sequence[Served], replica: Replica, generation: int) -> bool:
+def _is_out_of_sync(
+    models: Sequence[ServedModelVersion], replica: Replica, generation: int
+) -> bool:
     """Returns whether a replica needs the desired state pushed again.
 
     A version mismatch is ignored if the replica reported a load error, since another push would not

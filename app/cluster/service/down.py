@@ -29,7 +29,7 @@ from tondo.features.system.ray_internals import disconnect
 _STEPS = 3
 _GRACE_SECONDS = 15.0
 _POLL_SECONDS = 0.1
-_LOG, _COUNTS = "the prediction log", "the SLO request counts"
+_PREDICTION_LOG, _SLO_COUNTS = "the prediction log", "the SLO request counts"
 
 
 def down(platform: Platform, report: ProgressCallback) -> str:
@@ -93,7 +93,7 @@ def _drain(cluster: Cluster, platform: Platform) -> list[str]:
 
     Returns warnings about records that may be incomplete, and jobs that will be interrupted.
     """
-    unflushed_logs, open_jobs = [_LOG, _COUNTS], list[str]()
+    unflushed_logs, open_jobs = [_PREDICTION_LOG, _SLO_COUNTS], list[str]()
     # Use a thread, because Ray blocks forever if the head dies while we are connecting.
     thread = threading.Thread(
         target=_run_shutdown_steps,
@@ -119,7 +119,7 @@ def _run_shutdown_steps(
     """
     from tondo.app.cluster.service.loop.on_ray import add_replica_counts, flush_and_stop
     from tondo.app.installation.jobs.ray_jobs import open_user_jobs, stop_chores
-    from tondo.app.slo.service.front_doors import has_reporting_proxies, read_last_counts
+    from tondo.app.slo.service.front_doors import flush_proxy_counts, has_reporting_proxies
     from tondo.app.slo.service.ledger import SloLedger
     from tondo.serving.on_ray import end_other_services, stop_answering
 
@@ -133,11 +133,11 @@ def _run_shutdown_steps(
                 platform.clock, platform.settings, ledger, has_reporting_proxies()
             )
         if flush_and_stop(ray, pools, remove=not cluster.owned):
-            on_saved(_LOG)
+            on_saved(_PREDICTION_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
-        if read_last_counts(platform.clock, ledger) and has_replica_counts:
-            on_saved(_COUNTS)
+        if flush_proxy_counts(platform.clock, ledger) and has_replica_counts:
+            on_saved(_SLO_COUNTS)
     with contextlib.suppress(Exception):
         if cluster.owned:  # stopping Ray kills all its jobs
             open_jobs += open_user_jobs(cluster)

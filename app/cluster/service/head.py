@@ -27,7 +27,7 @@ _POLL_SECONDS = 0.1
 # Socket paths are limited to 97 characters; our folder, the node id and the socket name use 81.
 _MAX_TEMP_DIR_LENGTH = 15
 _READY_MARKER = "This command will now block"
-_OVERRIDABLE = (
+_OVERRIDABLE_VARIABLES = (
     "RAY_GRAFANA_HOST",
     "RAY_PROMETHEUS_HOST",
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS",
@@ -37,7 +37,7 @@ _OVERRIDABLE = (
     "RAY_worker_niceness",
 )
 """Environment variables for which the user's value takes precedence over Tondo's."""
-_START = ("start", "--head", "--block", "--disable-usage-stats")
+_RAY_START_ARGS = ("start", "--head", "--block", "--disable-usage-stats")
 
 
 def haproxy_folder(cluster_id: str) -> Path:
@@ -93,7 +93,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",
         "RAY_PROMETHEUS_HOST": platform.settings.metrics.prometheus_url,
         "RAY_GRAFANA_HOST": platform.settings.metrics.grafana_url,
-        **{name: os.environ[name] for name in _OVERRIDABLE if name in os.environ},
+        **{name: os.environ[name] for name in _OVERRIDABLE_VARIABLES if name in os.environ},
     }
 
 
@@ -127,7 +127,7 @@ def head_command(platform: Platform) -> list[str]:
         **({"temp-dir": settings.ray.temp_dir} if settings.ray.temp_dir else {}),
     }
     flags = [f"--{name}={value}" for name, value in options.items()]
-    return [sys.executable, "-c", HEAD_PROGRAM, *_START, *flags]
+    return [sys.executable, "-c", HEAD_PROGRAM, *_RAY_START_ARGS, *flags]
 
 
 def ensure_token() -> None:

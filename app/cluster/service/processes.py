@@ -23,7 +23,7 @@ def processes_of(cluster: Cluster) -> list[psutil.Process]:
     needed, because some processes start a new session and others overwrite their environment when
     they set their title.
     """
-    session = _session(cluster)
+    session = _session_id(cluster)
     candidates = (process for process in psutil.process_iter() if process.pid != os.getpid())
     return [
         candidate
@@ -32,7 +32,7 @@ def processes_of(cluster: Cluster) -> list[psutil.Process]:
     ]
 
 
-def _session(cluster: Cluster) -> int:
+def _session_id(cluster: Cluster) -> int:
     """Returns the cluster's session id, or 0 if its pid has been reused."""
     try:
         is_reused = abs(psutil.Process(cluster.pid).create_time() - cluster.started_at) >= 1.0
@@ -68,7 +68,7 @@ def terminate_processes(
     return alive
 
 
-def memory_of(processes: Iterable[psutil.Process]) -> int:
+def total_private_memory(processes: Iterable[psutil.Process]) -> int:
     """Returns the processes' total private memory (USS) in bytes."""
     total = 0
     for process in processes:

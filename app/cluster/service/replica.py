@@ -18,7 +18,7 @@ from tondo.app.installation.actor_names import EVENTS
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
-from tondo.app.streams.service.event_sources import CheckedEvents
+from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
@@ -26,8 +26,8 @@ from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving.capacity.autoscaling import METRIC
-from tondo.serving.capacity.busy import BusyShare
-from tondo.serving.capacity.dedicated_replicas import SHARED, Place, Whose
+from tondo.serving.capacity.busy import UtilizationMeter
+from tondo.serving.capacity.dedicated_replicas import SHARED, ReplicaGroup, ReplicaPlacement
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.inputs.policy import TIERS
@@ -65,7 +65,7 @@ _MAX_PLANS = 1_024
 """Number of compiled plans at which the cache is cleared."""
 
 
-def _recorded_path(model: DesiredModel) -> Path:
+def _shared_package_path(model: DesiredModel) -> Path:
     """Returns a model package's path on the shared disk."""
     return Path(model.path)
 
@@ -88,19 +88,19 @@ class ReplicaLoader:
     outage: OnlineReads | None = None
     inputs: InputCounts | None = None
     tiers: Counter[str] = field(default_factory=Counter)
-    locate: Callable[[DesiredModel], Path] = _recorded_path
+    locate: Callable[[DesiredModel], Path] = _shared_package_path
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
     _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
         default_factory=weakref.WeakValueDictionary
     )
-    _sharing: threading.Lock = field(default_factory=threading.Lock)
+    _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def model(self, desired: DesiredModel) -> LoadedModel:
         """Loads, verifies and warms up a model. Raises NotFound or DamagedData."""
         package = load_package(self.locate(desired), desired.digest)
         runtime = package.open_runtime()
         sample = package.warm(runtime)
-        features = self._features(package.plan)
+        features = self._get_online_features(package.plan)
         manifest = package.manifest
         loaded_model = LoadedModel(
             Version(manifest.family, desired.version, answers=manifest.answer.dtype),
@@ -131,16 +131,16 @@ class ReplicaLoader:
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
-        return self._features(stored_plan(data))
+        return self._get_online_features(stored_plan(data))
 
-    def _features(self, plan: ServicePlan) -> OnlineFeatures:
+    def _get_online_features(self, plan: ServicePlan) -> OnlineFeatures:
         """Returns the cached request shape and feature reader for a service plan.
 
         Plans are interned, so the cache is keyed by identity. Readers are weakly referenced because
         a reader's cache can use more memory than a model.
         """
         plan_id = id(plan)
-        with self._sharing:
+        with self._lock:
             if plan_id not in self._shapes:
                 if len(self._shapes) >= _MAX_PLANS:
                     self._shapes.clear()
@@ -148,10 +148,10 @@ class ReplicaLoader:
                 self._shapes[plan_id] = plan, request_shape(plan)
             reader = self._readers.get(plan_id)
             if reader is None:
-                reader = self._readers[plan_id] = self._reader(plan)
+                reader = self._readers[plan_id] = self._create_reader(plan)
             return OnlineFeatures(self._shapes[plan_id][1], reader)
 
-    def _reader(self, plan: ServicePlan) -> FeatureReader:
+    def _create_reader(self, plan: ServicePlan) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
         has_short_window = any(
             aggregation.window and aggregation.window <= self.shared_us
@@ -170,7 +170,7 @@ class ReplicaLoader:
         )
 
 
-def build_replica(home: str, pool: Whose) -> Replica:
+def build_replica(home: str, pool: ReplicaGroup) -> Replica:
     """Builds a replica for the installation at ``home``. Called by Serve in the replica's process.
 
     ``pool`` is the tier or model to serve. Replicas in the lowest tier run at reduced CPU priority.
@@ -180,7 +180,7 @@ def build_replica(home: str, pool: Whose) -> Replica:
     if pool == TIERS[-1]:
         os.nice(_LOW_PRIORITY)
     platform = platform_at(Path(home))
-    events = CheckedEvents(platform, RayEvents(EVENTS, NAMESPACE))
+    events = ValidatingEventSink(platform, RayEvents(EVENTS, NAMESPACE))
     return make_replica(platform, RayExporter(), events, pool)
 
 
@@ -188,7 +188,7 @@ def make_replica(
     platform: Platform,
     exporter: MetricsExporter,
     events: EventSink | None = None,
-    pool: Whose = SHARED,
+    pool: ReplicaGroup = SHARED,
 ) -> Replica:
     """Creates a replica that sends metrics to ``exporter`` and incoming events to ``events``.
 
@@ -202,14 +202,16 @@ def make_replica(
         platform.clock,
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
-        outage=_outage_reads(platform),
+        outage=_open_outage_snapshots(platform),
         inputs=inputs,
-        locate=_package_locator(platform.artifacts()) if settings.storage.url else _recorded_path,
+        locate=_package_locator(platform.artifacts())
+        if settings.storage.url
+        else _shared_package_path,
     )
-    traces = _traces(platform)
+    traces = _create_traces(platform)
     load = traces.models(loader.model) if traces else loader.model
     cache = ModelCache(load, settings.serving.model_bytes, platform.clock, released=release_memory)
-    busy_fraction, panels = BusyShare(), ServePanels(exporter)
+    busy_fraction, panels = UtilizationMeter(), ServePanels(exporter)
     metrics = BatchedMetrics(
         exporter,
         ModelMemoryMetrics(cache.counts, exporter).flush,
@@ -226,7 +228,7 @@ def make_replica(
     keys = OpenAccess() if is_auth_disabled else file_keys
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
-    placement = Place(frozenset(settings.serving.places[1:]), pool)
+    placement = ReplicaPlacement(frozenset(settings.serving.places[1:]), pool)
     entry_app: FastPathApp = traces.app(app) if traces else app
     if placement.apart and isinstance(pool, int):
         entry_app = TierPath(entry_app, app.handler, placement)
@@ -236,7 +238,7 @@ def make_replica(
             predictor,
             cache,
             traces.services(loader.service) if traces else loader.service,
-            lambda model: foresee_runtime(_recorded_path(model)),
+            lambda model: foresee_runtime(_shared_package_path(model)),
             placement,
         ),
         app=app,
@@ -245,7 +247,7 @@ def make_replica(
         inputs=inputs,
         state_file=home.serving_state,
         # gRPC requests have no path to route by, so the shared replicas serve all models.
-        rpc=None if pool else _rpc(settings, app.handler),
+        rpc=None if pool else _create_rpc_server(settings, app.handler),
         door=entry_app,
     )
     return replica
@@ -256,7 +258,7 @@ def _package_locator(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]
     return lambda model: artifacts.path(model.digest)
 
 
-def _traces(platform: Platform) -> ReplicaTraces | None:
+def _create_traces(platform: Platform) -> ReplicaTraces | None:
     """Returns the replica's tracing wrappers, or None if no collector is configured."""
     traces = platform.traces()
     if traces is None:
@@ -266,7 +268,7 @@ def _traces(platform: Platform) -> ReplicaTraces | None:
     return ReplicaTraces(traces)
 
 
-def _outage_reads(platform: Platform) -> OnlineReads | None:
+def _open_outage_snapshots(platform: Platform) -> OnlineReads | None:
     """Opens the outage snapshots. They are optional, so on error this logs and returns None."""
     try:
         return platform.outage_reads()
@@ -279,7 +281,7 @@ def _outage_reads(platform: Platform) -> OnlineReads | None:
         return None
 
 
-def _rpc(settings: Settings, handler: RequestHandler) -> RpcServer | None:
+def _create_rpc_server(settings: Settings, handler: RequestHandler) -> RpcServer | None:
     """Creates the gRPC server, or returns None if no gRPC port is configured."""
     if not settings.serving.grpc_port:
         return None

@@ -14,14 +14,14 @@ def up(platform: Platform, address: str | None, report: ProgressCallback) -> str
     """Starts any platform processes that are not running; returns a summary."""
     with audit_failures(platform, PLATFORM, "settings", "start"):  # such as a port in use
         summary = core_processes.up(platform, address, report, _serve_api)
-    return _with_services(platform, summary, "tondo up")
+    return _resume_and_summarize(platform, summary, "tondo up")
 
 
 def restart(platform: Platform, report: ProgressCallback) -> str:
     """Replaces a running platform's processes; returns a summary."""
     with audit_failures(platform, PLATFORM, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
-    return _with_services(platform, summary, "tondo restart")
+    return _resume_and_summarize(platform, summary, "tondo restart")
 
 
 def serve_all(platform: Platform, cluster: Cluster) -> None:
@@ -30,7 +30,7 @@ def serve_all(platform: Platform, cluster: Cluster) -> None:
     replace_running_services(platform, cluster)
 
 
-def _with_services(platform: Platform, summary: str, command: str) -> str:
+def _resume_and_summarize(platform: Platform, summary: str, command: str) -> str:
     """Resumes the optional services and appends their status lines to ``summary``."""
     with core_processes.lifecycle_lock(platform, command):
         lines = resume_services(platform)

@@ -14,7 +14,7 @@ from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
 from tondo.app.audit.service.record_marks import checkpoint_audit_logs
-from tondo.app.backup.service.standby import is_kept, take_over
+from tondo.app.backup.service.standby import is_standby_enabled, take_over
 from tondo.app.cluster.service.down import tear_down_cluster
 from tondo.app.cluster.service.head import (
     await_head,
@@ -76,7 +76,7 @@ def up(
     down.
     """
     with lifecycle_lock(platform, "tondo up"):
-        if is_kept(platform.settings) and (
+        if is_standby_enabled(platform.settings) and (
             platform.home.copied.exists() or not platform.home.keys.exists()
         ):
             if address:
@@ -212,7 +212,7 @@ def _start(platform: Platform, report: ProgressCallback) -> Cluster:
 
 
 def _join(platform: Platform, address: str) -> Cluster:
-    cluster, has_standby = _new_cluster(platform, address), is_kept(platform.settings)
+    cluster, has_standby = _new_cluster(platform, address), is_standby_enabled(platform.settings)
     if has_standby:
         _check_home_node(platform.home, cluster)
     check_nodes(platform.settings, len([n for n in connect(cluster).nodes() if n["Alive"]]))

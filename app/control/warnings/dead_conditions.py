@@ -19,8 +19,8 @@ CALENDAR_PARTS = {
     "minute": range(60),
     "second": range(60),
 }
-_ORDERINGS = ("lt", "le", "gt", "ge")
-_Outcome = tuple[Expr, bool]
+_ORDERING_OPS = ("lt", "le", "gt", "ge")
+_Constraint = tuple[Expr, bool]
 """A condition and its required truth value."""
 
 
@@ -44,7 +44,7 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
             f"has the condition {format_feature(expr)}, which is never false. To require "
             "both, use &."
         )
-    elif expr.op in _ORDERINGS and not is_satisfiable([(expr, True)]):
+    elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
         for values in filter(None, map(_range_of, expr.args)):
             yield (
                 f"has the condition {format_feature(expr)}, which is never true: the "
@@ -56,7 +56,7 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
 
 
 def _unreachable_cases(choice: Expr) -> Iterator[str]:
-    earlier_cases: list[_Outcome] = []
+    earlier_cases: list[_Constraint] = []
     while isinstance(choice, Call) and choice.op == "if":
         condition, _, choice = choice.args
         if is_satisfiable([(condition, True)]) and not is_satisfiable(
@@ -71,11 +71,11 @@ def _unreachable_cases(choice: Expr) -> Iterator[str]:
             earlier_cases.append((condition, False))
 
 
-def is_satisfiable(outcomes: Iterable[_Outcome]) -> bool:
+def is_satisfiable(outcomes: Iterable[_Constraint]) -> bool:
     """Whether some non-NaN input can produce all these outcomes. Returns True if unsure."""
     by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
     for call, result in (
-        constraint for outcome in outcomes for constraint in _required_tests(*outcome)
+        constraint for outcome in outcomes for constraint in _implied_constraints(*outcome)
     ):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         if len(subjects) == 1:
@@ -84,16 +84,16 @@ def is_satisfiable(outcomes: Iterable[_Outcome]) -> bool:
     return all(_has_solution(subject, constraints) for subject, constraints in by_subject.values())
 
 
-def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
+def _implied_constraints(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
     """Yields the comparison results implied by ``expr`` evaluating to ``result``."""
     if not isinstance(expr, Call):
         return
     if expr.op == "not":
-        yield from _required_tests(expr.args[0], not result)
+        yield from _implied_constraints(expr.args[0], not result)
     elif expr.op == ("and" if result else "or"):
         for arg in expr.args:
-            yield from _required_tests(arg, result)
-    elif expr.op in (*_ORDERINGS, "eq", "ne", "is_in"):
+            yield from _implied_constraints(arg, result)
+    elif expr.op in (*_ORDERING_OPS, "eq", "ne", "is_in"):
         yield expr, result
 
 

@@ -16,9 +16,17 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
 _COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
-_CONDITIONS = _COMPARISONS | {"and", "or", "not", "is_null", "contains", "starts_with", "ends_with"}
+_BOOLEAN_OPS = _COMPARISONS | {
+    "and",
+    "or",
+    "not",
+    "is_null",
+    "contains",
+    "starts_with",
+    "ends_with",
+}
 _NULL_PROPAGATING_OPS = _COMPARISONS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
-_PATTERN = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
+_PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
 _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
@@ -102,7 +110,7 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 def feature_problems(feature: Feature) -> Iterator[str]:
     """Yields warnings about a feature or expression. The caller prepends the feature name."""
-    if _is_python_test(feature):
+    if _is_accidental_constant(feature):
         yield (
             "is computed from a constant. Python evaluates `is None` and `isinstance` itself, "
             "before any data is read. Use is_null() or is_not_null()."
@@ -111,7 +119,7 @@ def feature_problems(feature: Feature) -> Iterator[str]:
         if (
             feature.kind == "count"
             and isinstance(feature.of, Call)
-            and feature.of.op in _CONDITIONS
+            and feature.of.op in _BOOLEAN_OPS
         ):
             yield (
                 "also counts the events for which its condition is false. To count only those for "
@@ -125,7 +133,7 @@ def feature_problems(feature: Feature) -> Iterator[str]:
     yield from dict.fromkeys(problems or (t for expr in expressions for t in dead_conditions(expr)))
 
 
-def _is_python_test(feature: Feature) -> bool:
+def _is_accidental_constant(feature: Feature) -> bool:
     """Returns whether Python reduced the feature to a constant, as in ``col("x") is None``."""
     value = feature.of if isinstance(feature, Aggregation) else feature
     while isinstance(value, Call) and value.op == "cast":
@@ -151,7 +159,9 @@ def _node_problems(node: Expr) -> Iterator[str]:
         )
     if not isinstance(node, Call):
         return
-    if node.op in ("contains", "starts_with", "ends_with") and _PATTERN.search(str(node.params[0])):
+    if node.op in ("contains", "starts_with", "ends_with") and _PATTERN_SYNTAX.search(
+        str(node.params[0])
+    ):
         yield (
             f"looks for the exact text {node.params[0]!r}: {node.op}() does not support patterns. "
             "To match alternatives, combine several conditions with |."

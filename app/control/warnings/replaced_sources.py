@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.warnings.source_changes import reinterpretations
+from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import FOREVER, duration
@@ -15,7 +15,7 @@ def successor_warnings(
     before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Collection[str]
 ) -> Iterator[str]:
     """Warns when a replacement source interprets the stored rows differently."""
-    old, new = _sources(before), _sources(after)
+    old, new = _sources_by_name(before), _sources_by_name(after)
     pairs = {
         (removed, added)
         for removed in old.keys() - new.keys()
@@ -25,7 +25,7 @@ def successor_warnings(
     for old_name, new_name in sorted(pairs | {*_source_switches(before, after)}):
         source, successor = old.get(old_name), new.get(new_name)
         if source and successor and (source.at or source.table in nonempty_tables):
-            for note in reinterpretations(source, successor):
+            for note in retroactive_effects(source, successor):
                 if "keep=" not in note:  # retention_warnings covers retention changes
                     yield f"Source/{new_name} replaces {old_name}, and {note}."
 
@@ -34,7 +34,7 @@ def retention_warnings(
     before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Iterable[str]
 ) -> Iterator[str]:
     """Warns when adding, moving or removing a source shortens a table's retention period."""
-    old, new = _sources(before), _sources(after)
+    old, new = _sources_by_name(before), _sources_by_name(after)
     changed = [name for name in {*old, *new} if old.get(name) != new.get(name)]
     tables = {sources[name].table for sources in (old, new) for name in changed if name in sources}
     for name in old.keys() & new.keys():
@@ -49,7 +49,7 @@ def retention_warnings(
             )
 
 
-def _sources(resources: Iterable[Resource]) -> dict[str, Source]:
+def _sources_by_name(resources: Iterable[Resource]) -> dict[str, Source]:
     definitions = {each.name: each.definition for each in resources if each.kind == "Source"}
     return {name: each for name, each in definitions.items() if isinstance(each, Source)}
 

@@ -8,7 +8,7 @@ from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.durations import FOREVER, duration
 
 
-def reinterpretations(old: Source, new: Source) -> Iterator[str]:
+def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
     """Yields a note for each source change that retroactively affects stored rows."""
     if old.table != new.table:
         yield f"the rows in {old.table} no longer count: they are not copied to {new.table}"
@@ -19,19 +19,25 @@ def reinterpretations(old: Source, new: Source) -> Iterator[str]:
             )
         return
     if {*old.id_columns} != {*new.id_columns}:
-        yield f"event_id= applies to stored rows too: {_duplicates(old, new)}"
+        yield f"event_id= applies to stored rows too: {_describe_deduplication(old, new)}"
     if old.event_time != new.event_time:
         time = "no event time" if new.has_facts else f"the time in {new.event_time}"
         yield f"event_time= applies to stored rows too: they now have {time}"
-    if _availability(old) != _availability(new):
-        yield f"available_at= applies to stored rows too: they now count from {_availability(new)}"
+    if _availability_text(old) != _availability_text(new):
+        yield (
+            "available_at= applies to stored rows too: they now count from "
+            f"{_availability_text(new)}"
+        )
     if old.sequence != new.sequence:
         yield (
             "sequence= applies to stored rows too: first() and last() now order rows with equal "
             f"times by {new.sequence or 'value'}"
         )
     if old.lateness != new.lateness:
-        yield f"lateness= applies to stored rows too: {_late_rows(old.lateness, new.lateness)}"
+        yield (
+            "lateness= applies to stored rows too: "
+            f"{_describe_lateness(old.lateness, new.lateness)}"
+        )
     if old.before_image != new.before_image:
         effects = {old.before_image: "count as events", new.before_image: "are subtracted"}
         rows = (f"those with {flag} = true now {text}" for flag, text in effects.items() if flag)
@@ -46,7 +52,7 @@ def reinterpretations(old: Source, new: Source) -> Iterator[str]:
             yield f"{name}= applies to stored rows too: all of {new.table} will be reparsed"
 
 
-def _duplicates(old: Source, new: Source) -> str:
+def _describe_deduplication(old: Source, new: Source) -> str:
     before, after = ", ".join(old.id_columns), ", ".join(new.id_columns)
     if not after:
         return f"rows with the same {before} are no longer deduplicated"
@@ -56,13 +62,13 @@ def _duplicates(old: Source, new: Source) -> str:
     return f"{note}, and rows are no longer deduplicated by {before}"
 
 
-def _availability(source: Source) -> str:
+def _availability_text(source: Source) -> str:
     if source.available_at == source.event_time:
         return "their event time"
     return "their arrival" if source.available_at == APPENDED else source.available_at
 
 
-def _late_rows(old: int | None, new: int | None) -> str:
+def _describe_lateness(old: int | None, new: int | None) -> str:
     if new is not None and (old is None or new < old):
         return f"rows that arrived more than {duration(new)} late are now excluded"
     limit = "" if new is None else f", if they were at most {duration(new)} late"

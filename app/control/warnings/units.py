@@ -52,9 +52,12 @@ class UnitCheck:
         specs = {r.address: r.spec for r in after if r.address in new}
         changed = [r for r in before if r.address in new and r.spec != specs[r.address]]
         self._applied = {r.address: r.definition for r in changed}
-        self._new, self._old = _Definitions.of(new), _Definitions.of({**new, **self._applied})
+        self._new, self._old = (
+            _DefinitionIndex.of(new),
+            _DefinitionIndex.of({**new, **self._applied}),
+        )
 
-    def corrects(self, address: str) -> bool:
+    def changes_values(self, address: str) -> bool:
         """Returns whether unit conversion changes a view's values in this plan.
 
         The view's fingerprint misses this change if the unit is inferred from another view or from
@@ -207,14 +210,14 @@ def _durations(definition: Any) -> Iterator[tuple[str, int]]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Definitions:
+class _DefinitionIndex:
     """An index of definitions by address, and of views by full name, short name and role."""
 
     by_address: Mapping[str, Any]
     views: Mapping[str, _View]
 
     @classmethod
-    def of(cls, by_address: Mapping[str, Any]) -> _Definitions:
+    def of(cls, by_address: Mapping[str, Any]) -> _DefinitionIndex:
         views: dict[str, _View] = {}
         for definition in by_address.values():
             if isinstance(definition, _View):
@@ -245,19 +248,19 @@ class _Definitions:
     def convert_units(self, view: Any) -> Any:
         """Returns the view with its units converted, as a feature service computes it."""
         with suppress(DefinitionError):
-            units = self._inputs(view, ())
+            units = self._input_units(view, ())
             features = units.convert_all(view.name, view.features, view.evaluation_order())
             return replace(view, features=features)
         return view
 
-    def _inputs(self, view: _View, path: tuple[str, ...]) -> Units:
+    def _input_units(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
             return _source_units(view.source)
         reads = {read for expr in view.features.values() for read in read_features(expr)}
         return Units(view.request, self.quantities(reads, (*path, view.name)))
 
     def _units(self, view: _View, path: tuple[str, ...]) -> Units:
-        units = self._inputs(view, path)
+        units = self._input_units(view, path)
         units.convert_all(view.name, view.features, view.evaluation_order())
         return units
 

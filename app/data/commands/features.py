@@ -75,7 +75,7 @@ def ingest(
         note(text)
     for view in result.get("toMaterialize", ()):
         note(f"{view} does not have these rows online yet: tondo features materialize {view}")
-    show_one(result, output, lambda: _ingest_text(result))
+    show_one(result, output, lambda: _format_ingest_result(result))
     show_next()
 
 
@@ -107,7 +107,7 @@ def materialize(
                 f"{version['view']} is online without {version['leftOut']:,} rows from files "
                 "that became available after the cutoff: the next materialization includes them"
             )
-    show_one(result, output, lambda: _materialize_text(result))
+    show_one(result, output, lambda: _format_materialize_result(result))
     show_next()
 
 
@@ -146,7 +146,7 @@ def get(
     data = current_client().get(service, keys, request=fields, at=at, explain=explain, text=True)
     for remark in data.pop("remarks", ()):
         note(remark)
-    show_one(data, output, lambda: _values_text(data))
+    show_one(data, output, lambda: _format_values(data))
 
 
 @app.command()
@@ -161,7 +161,7 @@ def check(
         raise typer.Exit(1)
 
 
-def _values_text(data: OnlineValues) -> str:
+def _format_values(data: OnlineValues) -> str:
     if "provenance" in data:
         return as_yaml(data)
     states = data["states"]
@@ -169,7 +169,7 @@ def _values_text(data: OnlineValues) -> str:
     return "\n".join(align_columns([["FEATURE", "VALUE", "STATE"], *cells]))
 
 
-def _ingest_text(result: IngestResult) -> str:
+def _format_ingest_result(result: IngestResult) -> str:
     if result["nothingToDo"]:
         return f"nothing to do: {result['table']} already contains these files (--again reloads)"
     rules = result.get("brokenRules", {})
@@ -193,7 +193,7 @@ def _ingest_text(result: IngestResult) -> str:
     return f"{rows} into {result['table']}{replaced_note}{rejected}{skipped_note}"
 
 
-def _materialize_text(result: MaterializeResult) -> str:
+def _format_materialize_result(result: MaterializeResult) -> str:
     return "\n".join(
         f"{version['view']} is online as version {version['version']}: {version['keys']:,} entities"
         for version in (result, *result.get("kept", ()))

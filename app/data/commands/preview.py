@@ -47,7 +47,7 @@ def preview(
     columns: Columns[PreviewedColumn] = {
         "COLUMN": lambda column: column["name"],
         "TYPE": lambda column: column["type"] or "?",
-        **{f"ROW {row + 1}": partial(_value, row) for row in range(row_count)},
+        **{f"ROW {row + 1}": partial(_format_cell, row) for row in range(row_count)},
     }
     show_list(data["columns"], columns, output, none="The file has no columns.")
     for column in data["columns"]:
@@ -62,7 +62,7 @@ def preview(
         say(f"\n{data['expect']}")
 
 
-def _value(row: int, column: PreviewedColumn) -> str:
+def _format_cell(row: int, column: PreviewedColumn) -> str:
     values = column["values"]
     text = "" if row >= len(values) or values[row] is None else str(values[row])
     return text if len(text) <= _MAX_CELL_CHARS else f"{text[: _MAX_CELL_CHARS - 1]}…"

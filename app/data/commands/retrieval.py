@@ -107,7 +107,7 @@ def join(
     )
     for text in result["remarks"]:
         note(text)
-    show_one(result, output, lambda: _join_text(result))
+    show_one(result, output, lambda: _format_join_summary(result))
 
 
 @sets.command()
@@ -208,7 +208,7 @@ def _parse_percent(name: str, text: str) -> float:
         raise Usage(message, "For example: --share train=80.") from None
 
 
-def _join_text(result: JoinSummary) -> str:
+def _format_join_summary(result: JoinSummary) -> str:
     as_of = f", as of {result['asOf']}" if result["asOf"] else ""
     rows, features = (
         format_count(result["rows"], "row"),

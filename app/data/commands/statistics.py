@@ -44,10 +44,10 @@ def stats(
 ) -> None:
     """Compute and store statistics of a view's features."""
     result = current_client().stats(view, since=since, until=until, rows=rows)
-    show_one(result, output, lambda: statistics_text(result))
+    show_one(result, output, lambda: format_statistics(result))
 
 
-def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
+def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
     """Formats statistics as a title and a table with one histogram per feature."""
     span = " to ".join(
         dict.fromkeys(
@@ -60,16 +60,23 @@ def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
         "" if statistics.get("current", True) else "; the view's definition has changed since"
     )
     title = f"{title}; computed {format_short_time(statistics['at'])}{stale_note}"
-    return "\n".join([title, *align_columns([_HEADER, *map(_cells, statistics["features"])])])
+    return "\n".join([title, *align_columns([_HEADER, *map(_format_row, statistics["features"])])])
 
 
-def _cells(feature: FeatureValueStatistics) -> list[str]:
+def _format_row(feature: FeatureValueStatistics) -> list[str]:
     distinct = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
     median = (feature["quantiles"] or {}).get("0.5")
     numbers = (feature["minimum"], median, feature["mean"], feature["maximum"])
     number_cells = [_format_number(number, feature["dtype"]) for number in numbers]
     missing = _format_percent(feature["missing"], feature["rows"])
-    return [feature["feature"], feature["dtype"], missing, distinct, *number_cells, _plot(feature)]
+    return [
+        feature["feature"],
+        feature["dtype"],
+        missing,
+        distinct,
+        *number_cells,
+        _format_distribution(feature),
+    ]
 
 
 def _format_percent(part: int, total: int) -> str:
@@ -88,7 +95,7 @@ def _format_number(number: float | None, dtype: str) -> str:
     return f"{number:,.0f}" if 1e3 <= abs(number) < 1e15 else f"{number:.4g}"
 
 
-def _plot(feature: FeatureValueStatistics) -> str:
+def _format_distribution(feature: FeatureValueStatistics) -> str:
     """Summarizes a feature's distribution as a sparkline, top values or list lengths."""
     rows, parts = feature["rows"], []
     if feature["counts"]:

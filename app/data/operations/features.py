@@ -11,7 +11,7 @@ from tondo.app.data.results.online import MaterializeResult, OnlineValues, Outag
 from tondo.app.data.results.statistics import ComputedStatistics
 from tondo.app.data.service import online, outage_snapshots, statistics
 from tondo.app.data.service.caller_features import plan_for
-from tondo.app.data.service.ingest import request_row, validate_request_row
+from tondo.app.data.service.ingest import parse_request_row, validate_request_row
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
@@ -78,7 +78,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     with usage():
         timestamp = parse_optional_time(request.at)
         plan = plan_for(platform, who, library, request.features)
-        parse_row = request_row if request.text else validate_request_row
+        parse_row = parse_request_row if request.text else validate_request_row
         row = parse_row(plan, request.keys, request.request)
     values = online.get_online(platform, plan, row, timestamp, request.explain)
     remarks = [

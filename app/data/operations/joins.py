@@ -96,7 +96,7 @@ def create_set(
         if request.as_of is not None:
             raise BadInput("a training set always uses the latest data", "Remove as_of.")
         plan, options = _plan_join(platform, who, request)
-        splits = _splits(tuple(plan.key_columns), request)
+        splits = _parse_splits(tuple(plan.key_columns), request)
     created = retrieval.create_set(platform, plan, options, splits, advance)
     record_set_creator(platform, who, created["id"])
     return created
@@ -117,10 +117,10 @@ def _plan_join(
     library = library_for(platform, who, request.definitions)
     plan = plan_for(platform, who, library, request.features, is_applied=not request.definitions)
     options = retrieval.JoinOptions(
-        spine=_spine(request),
+        spine=_resolve_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
-        label=_label(platform, who, library, plan, request),
+        label=_resolve_label(platform, who, library, plan, request),
         drop=request.unlabelled == "drop",
         as_of=None if request.as_of is None else read_as_of(request.as_of),
         format=request.written.format,
@@ -128,7 +128,7 @@ def _plan_join(
     return plan, options
 
 
-def _label(
+def _resolve_label(
     platform: Platform, who: Identity, library: Library, plan: ServicePlan, request: Rows
 ) -> Label | None:
     if not request.label:
@@ -159,7 +159,7 @@ def _label(
     return retrieval.label_of(library, plan, ref, horizon, names, bool(request.label_id))
 
 
-def _spine(request: Rows) -> Path | DateRange:
+def _resolve_spine(request: Rows) -> Path | DateRange:
     """Returns the spine file, or the dates at which to generate a row per entity."""
     if request.rows is not None:
         if request.since or request.until or request.every:
@@ -176,7 +176,7 @@ def _spine(request: Rows) -> Path | DateRange:
     return dates
 
 
-def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
+def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
     periods: dict[str, Split] = {}
     for name, period in request.splits.items():
         start, dots, end = period.partition("..")

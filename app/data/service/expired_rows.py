@@ -47,27 +47,34 @@ def expired_join_remarks(
             yield (
                 f"{_incomplete_message(source, cutoff, names)} in "
                 f"{rows_text(max(counts.values()))}. "
-                f"{_remedy(source, complete_from.values())}"
+                f"{_remedy_hint(source, complete_from.values())}"
             )
 
     lake = platform.lake()
     for view in {each.view.name: each.view for each in plan.views}.values():
-        if (cutoff := _cutoff(lake, view.source, snapshots.get(view.source.table))) is not None:
-            yield from remarks(view.source, cutoff, _complete_from(view, cutoff, plan.lag))
-    if labels and (cutoff := _cutoff(lake, labels, snapshots.get(labels.table))) is not None:
+        if (
+            cutoff := _retention_cutoff(lake, view.source, snapshots.get(view.source.table))
+        ) is not None:
+            yield from remarks(
+                view.source, cutoff, _earliest_complete_times(view, cutoff, plan.lag)
+            )
+    if (
+        labels
+        and (cutoff := _retention_cutoff(lake, labels, snapshots.get(labels.table))) is not None
+    ):
         yield from remarks(labels, cutoff, {"the label": cutoff})
 
 
 def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
     """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
-    if (cutoff := _cutoff(platform.lake(), view.source, None)) is not None:
-        complete_from = _complete_from(view, cutoff)
+    if (cutoff := _retention_cutoff(platform.lake(), view.source, None)) is not None:
+        complete_from = _earliest_complete_times(view, cutoff)
         if names := [name for name, start in complete_from.items() if at < start]:
-            remedy = _remedy(view.source, complete_from.values())
+            remedy = _remedy_hint(view.source, complete_from.values())
             yield f"{_incomplete_message(view.source, cutoff, names)}. {remedy}"
 
 
-def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:
+def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:
     """Returns a snapshot's retention cutoff, or None if no rows have expired."""
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
@@ -85,7 +92,7 @@ def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int |
     return cutoff
 
 
-def _complete_from(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
+def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
     """Maps each aggregation to the earliest query time that is unaffected by expired rows."""
     starts = {}
     for name, aggregation in view.aggregations.items():
@@ -104,7 +111,7 @@ def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
     )
 
 
-def _remedy(source: Source, starts: Iterable[int]) -> str:
+def _remedy_hint(source: Source, starts: Iterable[int]) -> str:
     if (start := max(starts)) < _NEVER:
         return f"Values are complete from {format_time(start)} onward."
     return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

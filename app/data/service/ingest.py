@@ -125,9 +125,9 @@ def ingest_source(
                 )
     result = _ingest_result(report, source)
     has_several_files = len(data_files(files)) > 1 if files else False
-    load_remarks = _review_load(platform, library, source, report, span, again, has_several_files)
+    load_remarks = _load_warnings(platform, library, source, report, span, again, has_several_files)
     result["remarks"] += [*remarks, *load_remarks]
-    if source.has_facts and report.replaced and _views(library, source):
+    if source.has_facts and report.replaced and _source_views(library, source):
         result["remarks"].append(
             f"{source.table} has no event times, so its new rows apply to all times, including "
             "historical joins. To record a change instead of a correction, load without --replace"
@@ -158,15 +158,17 @@ def _prepare_sync(
     )
     lake.create(source_table(typed_source))
     validator = RowValidator(typed_source, clock.now() + tolerance, tolerance)
-    plan = plan_sync(lake, validator, typed_files, command, has_keys=bool(_views(library, source)))
+    plan = plan_sync(
+        lake, validator, typed_files, command, has_keys=bool(_source_views(library, source))
+    )
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 
 
-def _views(library: Library, source: Source) -> list[FeatureView]:
+def _source_views(library: Library, source: Source) -> list[FeatureView]:
     return [view for view in library.views() if view.source.name == source.name]
 
 
-def _review_load(
+def _load_warnings(
     platform: Platform,
     library: Library,
     source: Source,
@@ -178,7 +180,7 @@ def _review_load(
     """Returns warnings about new rows that features will ignore or count twice."""
     if not (report.rows and report.snapshot):
         return []
-    lake, views = platform.lake(), _views(library, source)
+    lake, views = platform.lake(), _source_views(library, source)
     snapshots = [each.id for each in lake.history(source.table).snapshots]
     previous = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
@@ -188,7 +190,7 @@ def _review_load(
         remarks = list(review(read, typed_source, views))
         remarks += missing_ids(typed_source, lake, report.snapshot)
         remarks += rule_constant_remarks(typed_source, read, report.broken_rules, lake)
-        remarks += _sharing_remarks(library, source)
+        remarks += _shared_table_warnings(library, source)
         if not source.has_facts:
             aggregated_columns = {
                 n for v in views for each in v.aggregations.values() for n in each.columns()
@@ -216,7 +218,7 @@ def _review_load(
         return remarks
 
 
-def _sharing_remarks(library: Library, source: Source) -> list[str]:
+def _shared_table_warnings(library: Library, source: Source) -> list[str]:
     """Warns if another source uses the same table, which is often a copy-and-paste mistake."""
     sources = (each for each in library.definitions() if isinstance(each, Source))
     if all(other.table != source.table or other.name == source.name for other in sources):
@@ -230,14 +232,14 @@ def _sharing_remarks(library: Library, source: Source) -> list[str]:
 
 def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
     """Returns the columns that a source's views read. Keys map to their type, others to None."""
-    views = _views(library, source)
+    views = _source_views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
         k: t for v in views for k, t in zip(v.entity.keys, v.entity.types, strict=True)
     }
 
 
-def request_row(
+def parse_request_row(
     plan: ServicePlan, keys: Mapping[str, str], fields: Mapping[str, str]
 ) -> dict[str, Any]:
     """Parses entity keys and request fields from strings into the plan's types."""
@@ -248,7 +250,7 @@ def request_row(
     row: dict[str, Any] = {}
     for kind, raw_values, dtypes in parts:
         _reject_unknown(kind, raw_values, dtypes, plan.name)
-        row |= {n: typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
+        row |= {n: parse_typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
     return row
 
 
@@ -267,7 +269,7 @@ def _validate_fields(
 ) -> dict[str, Any]:
     _reject_unknown(kind, values, dtypes, service)
     expected = [field(name, dtypes[name]) for name in values]
-    return read_fields(expected, plain_values(values), kind)
+    return read_fields(expected, to_json_values(values), kind)
 
 
 def _reject_unknown(
@@ -279,7 +281,7 @@ def _reject_unknown(
             raise BadInput(f"{service} has no {kind} {name!r}", hint)
 
 
-def plain_values(values: Mapping[str, Any]) -> dict[str, Any]:
+def to_json_values(values: Mapping[str, Any]) -> dict[str, Any]:
     """Converts values for JSON: datetimes to ISO strings, NumPy scalars to Python numbers."""
     return {name: _to_json_value(value) for name, value in values.items()}
 
@@ -319,7 +321,7 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
     return result
 
 
-def typed_value(name: str, text: str, dtype: str) -> Any:
+def parse_typed_value(name: str, text: str, dtype: str) -> Any:
     """Parses an entity key or request field from a string into its declared type.
 
     Lists are written in JSON: ``[0.5, 1]``.
@@ -336,13 +338,13 @@ def typed_value(name: str, text: str, dtype: str) -> Any:
         raise BadInput(f"{name}={text!r} is not of type {dtype}") from None
 
 
-def _read_bool(text: str) -> bool:
+def _parse_bool(text: str) -> bool:
     if text.lower() in ("true", "false"):
         return text.lower() == "true"
     raise ValueError(text)
 
 
-def _read_int(text: str) -> int:
+def _parse_int(text: str) -> int:
     number = int(text)
     if fits_int64(number):
         return number
@@ -351,8 +353,8 @@ def _read_int(text: str) -> int:
 
 _PARSERS: Mapping[str, Callable[[str], Any]] = {
     "str": str,
-    "int": _read_int,
+    "int": _parse_int,
     "float": float,
-    "bool": _read_bool,
+    "bool": _parse_bool,
     "time": parse_time,
 }

@@ -7,7 +7,7 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
-from tondo.app.quotas.service.data_usage import counted_snapshots
+from tondo.app.quotas.service.data_usage import quota_pinned_snapshots
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
@@ -31,7 +31,7 @@ def tables(platform: Platform) -> list[ListedTable]:
     if not platform.has_lake:
         return []
     lake = platform.lake()
-    return [_table(name, lake.history(name).snapshots) for name in lake.tables()]
+    return [_summarize_table(name, lake.history(name).snapshots) for name in lake.tables()]
 
 
 def history(platform: Platform, name: str) -> list[TableSnapshot]:
@@ -66,7 +66,7 @@ def maintain(
     if not platform.has_lake:
         return []
     lake, now = platform.lake(), platform.clock.now()
-    pinned_snapshots = needed_snapshots(platform) | counted_snapshots(platform)
+    pinned_snapshots = referenced_snapshots(platform) | quota_pinned_snapshots(platform)
     if not is_trial:
         platform.clear_exchange(older_than=_EXCHANGE_RETENTION)
     if not is_trial and platform.cluster() is None and platform.home.spool.exists():
@@ -104,7 +104,7 @@ def maintain(
     return results
 
 
-def needed_snapshots(platform: Platform) -> frozenset[int]:
+def referenced_snapshots(platform: Platform) -> frozenset[int]:
     """Returns the ids of the snapshots that training sets and online versions depend on."""
     folders = [path.parent for path in platform.home.training_sets.glob(f"*/{RECORD}")]
     snapshots = {
@@ -118,7 +118,7 @@ def needed_snapshots(platform: Platform) -> frozenset[int]:
     return frozenset(snapshots)
 
 
-def _table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
+def _summarize_table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
     latest = snapshots[-1] if snapshots else None
     return {
         "table": name,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.definitions import members_of
+from tondo.app.catalog.definitions import service_view_names
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView
@@ -11,7 +11,7 @@ from tondo.features.offline.empty_features import names_with_verb, outdated_feat
 from tondo.features.offline.lake import Lake
 
 
-def old_data_remarks(
+def stale_data_warnings(
     library: Library, view: FeatureView, lake: Lake, cut: int, now: int
 ) -> list[str]:
     """Warns if a view materialized at ``cut`` has features that are empty for every entity.
@@ -19,7 +19,7 @@ def old_data_remarks(
     The check is skipped if all of the view's services use ``clock="replay"``, because their
     requests specify a timestamp.
     """
-    clocks = {each.clock for each in library.services() if view.name in members_of(each)}
+    clocks = {each.clock for each in library.services() if view.name in service_view_names(each)}
     if clocks == {"replay"}:
         return []
     names, newest = outdated_features(view, lake, cut, now)

@@ -17,7 +17,7 @@ from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_remarks
-from tondo.app.data.service.old_data import old_data_remarks
+from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.installation.cluster import Cluster, actor_names, connect
@@ -63,7 +63,9 @@ def bring_online(
     defaults to the current time, taken after any topic history has loaded. Raises NotFound for an
     unknown view or fingerprint, and BadInput for an unused definition.
     """
-    main_view, *older_views = _views(platform.defined(), platform.called(VIEW, ref))
+    main_view, *older_views = _resolve_views(
+        platform.active_definitions(), platform.called(VIEW, ref)
+    )
     for source in _input_sources(main_view.source):
         wait_for_history(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
@@ -72,7 +74,7 @@ def bring_online(
     result = materialize(platform, main_view, cut, advance)
     older_results = [materialize(platform, view, cut, advance) for view in older_views]
     now = platform.clock.now()
-    remarks = old_data_remarks(platform.library(), main_view, platform.lake(), cut, now)
+    remarks = stale_data_warnings(platform.library(), main_view, platform.lake(), cut, now)
     remarks = [*remarks, *result.get("remarks", ()), *stored_remarks([main_view], platform.lake())]
     remarks += expired_view_remarks(platform, main_view, cut)
     remarks += view_constant_remarks(main_view, platform.lake())
@@ -83,7 +85,7 @@ def bring_online(
     return result
 
 
-def _views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
+def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
     name, _, fingerprint = ref.partition("@")
     library, older_views = (
         definitions.library,
@@ -152,7 +154,7 @@ def _materialize(
             processor.land()
         start_heads = partial(_start_heads_locally, platform, view.source)
     else:
-        watermarks = [_land_stream(cluster, source) for source in sources]
+        watermarks = [_flush_stream(cluster, source) for source in sources]
         watermark = min((time for time in watermarks if time is not None), default=cut)
         if cut <= platform.clock.now():
             cut = min(cut, watermark)
@@ -272,7 +274,7 @@ def stale_service_remarks(platform: Platform, service: str) -> list[str]:
         for name, view in views.items():
             if versions := store.versions(name):
                 lake, now = platform.lake(), platform.clock.now()
-                remarks += old_data_remarks(library, view, lake, versions[0].cut, now)
+                remarks += stale_data_warnings(library, view, lake, versions[0].cut, now)
     return remarks
 
 
@@ -321,7 +323,7 @@ def _input_sources(source: Source) -> list[Source]:
     return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
 
-def _land_stream(cluster: Cluster, source: Source) -> int | None:
+def _flush_stream(cluster: Cluster, source: Source) -> int | None:
     """Flushes a source's stream to the lake and returns its watermark (UTC µs)."""
     if source.stream is None:
         return None
@@ -385,7 +387,7 @@ def _read_offline(
     """Computes from the lake the values that would have been served at ``query_time``."""
     store = MemoryStore()
     snapshots = read_snapshots(plan, lake)
-    for version, cells in _tails(plan, lake, snapshots, row, query_time):
+    for version, cells in _compute_tails(plan, lake, snapshots, row, query_time):
         store.write_tail(version, cells)
         store.publish(version)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
@@ -397,7 +399,7 @@ def _read_offline(
     return result
 
 
-def _tails(
+def _compute_tails(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],

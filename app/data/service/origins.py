@@ -18,7 +18,7 @@ from tondo.features.system.files import atomic_write, unique_temporary
 
 CREATOR_PREFIX = "project."
 """The prefix of the marker files that record which projects created a training set."""
-_ORIGIN = "origin."
+_ORIGIN_PREFIX = "origin."
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Origin:
     def name(self) -> str:
         """A content-based name that distinguishes multiple origins of the same copy."""
         text = orjson.dumps(self.data(), option=orjson.OPT_SORT_KEYS)
-        return f"{_ORIGIN}{hashlib.sha256(text).hexdigest()[:12]}"
+        return f"{_ORIGIN_PREFIX}{hashlib.sha256(text).hexdigest()[:12]}"
 
 
 def record_origin(folder: Path, origin: Origin) -> None:
@@ -58,7 +58,7 @@ def read_origins(folder: Path) -> list[Origin]:
     Returns an empty list for data from older releases. Raises DamagedData if a file is corrupt.
     """
     origins = []
-    for path in sorted(folder.glob(f"{_ORIGIN}*.json")):
+    for path in sorted(folder.glob(f"{_ORIGIN_PREFIX}*.json")):
         try:
             origins.append(Origin(**orjson.loads(path.read_bytes())))
         except (orjson.JSONDecodeError, TypeError) as error:
@@ -66,15 +66,17 @@ def read_origins(folder: Path) -> list[Origin]:
     return origins
 
 
-def origin_mark(origin: Origin) -> dict[str, str]:
+def origin_summary_entry(origin: Origin) -> dict[str, str]:
     """Encodes an origin as a snapshot summary entry, which later snapshots inherit."""
     return {f"{MARK_PREFIX}{origin.name}": orjson.dumps(origin.data()).decode()}
 
 
-def marked_origins(summary: Mapping[str, str]) -> list[Origin]:
+def origins_from_summary(summary: Mapping[str, str]) -> list[Origin]:
     """Decodes the origins stored in a table's snapshot summary."""
     marks = (
-        text for key, text in sorted(summary.items()) if key.startswith(f"{MARK_PREFIX}{_ORIGIN}")
+        text
+        for key, text in sorted(summary.items())
+        if key.startswith(f"{MARK_PREFIX}{_ORIGIN_PREFIX}")
     )
     # The offsets of a stream named "origin" have the same prefix.
     return [Origin(**orjson.loads(text)) for text in marks if not text.isdigit()]

@@ -39,7 +39,7 @@ def take_snapshots(
             reports.append(
                 materialize(view, lake, store, now, now=now, progress=advance, scratch=scratch)
             )
-    platform.share_outage_store()
+    platform.upload_outage_snapshots()
     clear_record(platform.home, "snapshot")
     return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in reports]
 
@@ -60,7 +60,7 @@ def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, Fea
         resources = [stored.resource for stored in catalog.list()]
     views = {
         **tier_1_views(resources, library),
-        **_older_trained_views(platform.defined(), resources),
+        **_older_trained_views(platform.active_definitions(), resources),
     }
     tables = set(platform.lake().tables())
     available = (n for n, v in views.items() if v.source.at is not None or v.source.table in tables)

@@ -25,7 +25,7 @@ class LakePredictions:
 
     def has(self, table: str, digest: str) -> bool:
         """Checks whether the batch with this digest is already in one of the family's tables."""
-        for name in tables_of(self.lake, table):
+        for name in prediction_tables(self.lake, table):
             with suppress(NotFound):
                 if digest in self.lake.describe(name).digests:
                     return True
@@ -39,7 +39,9 @@ class LakePredictions:
     def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
         """Finds or creates a table with exactly this schema, so nulls never mean absent columns."""
         try:
-            schema_matches = _columns(self.lake.describe(table).schema) == _columns(schema)
+            schema_matches = _column_types(self.lake.describe(table).schema) == _column_types(
+                schema
+            )
         except NotFound:
             schema_matches = True
         if not schema_matches:
@@ -49,11 +51,11 @@ class LakePredictions:
         return table
 
 
-def _columns(schema: pa.Schema) -> dict[str, str]:
+def _column_types(schema: pa.Schema) -> dict[str, str]:
     return {field.name: str(field.type) for field in schema}
 
 
-def tables_of(lake: Lake, table: str) -> list[str]:
+def prediction_tables(lake: Lake, table: str) -> list[str]:
     """Lists a model family's prediction tables: ``table`` and its schema variants."""
     names = lake.tables()
     return [name for name in names if table in (name, family_table(name))]

@@ -36,7 +36,7 @@ def preview_file(
             {
                 "name": column.name,
                 "type": column.type,
-                "values": [_value(value) for value in column.values],
+                "values": [_to_json_value(value) for value in column.values],
                 "why": column.why,
                 "hint": column.hint,
             }
@@ -47,7 +47,7 @@ def preview_file(
     }
 
 
-def _value(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     """Makes a value JSON-serializable. Timestamps are formatted in UTC."""
     if isinstance(value, datetime) and value.tzinfo is not None:
         return format_time(micros(value))

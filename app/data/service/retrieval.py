@@ -82,7 +82,7 @@ def join(
     run_join = create_join(platform, advance, options.as_of)
     remarks = Remarks()
     with scratch_beside(out) as folder:
-        spine, label_snapshots = _spine(platform, plan, options, folder, advance, remarks)
+        spine, label_snapshots = _build_spine(platform, plan, options, folder, advance, remarks)
         report = run_join(
             plan, spine, out, time_column=options.time_column, inclusive=options.inclusive
         )
@@ -103,7 +103,7 @@ def join(
     }
 
 
-def typed_file(
+def cast_spine_file(
     plan: ServicePlan,
     file: Path,
     time_column: str,
@@ -124,7 +124,7 @@ def typed_file(
     return out
 
 
-def _spine(
+def _build_spine(
     platform: Platform,
     plan: ServicePlan,
     options: JoinOptions,
@@ -150,7 +150,7 @@ def _spine(
     else:
         full_plan = plan if options.label is None else with_label(plan, options.label)
         out = folder / "typed.parquet"
-        spine = typed_file(full_plan, spine, options.time_column, options.format, out, remarks)
+        spine = cast_spine_file(full_plan, spine, options.time_column, options.format, out, remarks)
     if options.label is None:
         return spine, {}
     labeled_path = folder / "spine.parquet"
@@ -199,7 +199,7 @@ def create_set(
     lake, folder = platform.lake(), platform.home.training_sets
     with staging_folder(folder) as scratch:
         remarks = Remarks()
-        spine, label_snapshots = _spine(platform, plan, options, scratch, advance, remarks)
+        spine, label_snapshots = _build_spine(platform, plan, options, scratch, advance, remarks)
         training_set = build_training_set(
             plan,
             lake,
@@ -211,7 +211,7 @@ def create_set(
             join=create_join(platform, advance),
             clock=platform.clock,
         )
-    record_origin(Path(training_set.folder), _origin_of(options.label))
+    record_origin(Path(training_set.folder), _label_origin(options.label))
     snapshots = {**label_snapshots, **training_set.snapshots}
     result_remarks = [
         *_join_remarks(platform, plan, options, training_set.spine, training_set.path, snapshots),
@@ -266,7 +266,7 @@ def _join_remarks(
     )
 
 
-def _origin_of(label: Label | None) -> Origin:
+def _label_origin(label: Label | None) -> Origin:
     """Returns the origin of a training set's label. The spine has no origin to record."""
     if label is None:
         return Origin()
@@ -328,7 +328,7 @@ def training_set_record(training_set: TrainingSet) -> TrainingSetRecord:
         "erased": training_set.erased,
         "timeColumn": training_set.time_column,
         "inclusive": training_set.inclusive,
-        "splits": {name: _split_data(split) for name, split in training_set.splits.items()},
+        "splits": {name: _serialize_split(split) for name, split in training_set.splits.items()},
         "snapshots": dict(training_set.snapshots),
         "digest": training_set.digest,
         "data": str(training_set.path),
@@ -339,7 +339,7 @@ def training_set_record(training_set: TrainingSet) -> TrainingSetRecord:
     return record
 
 
-def _split_data(split: Split) -> SplitByEntity | SplitByTime:
+def _serialize_split(split: Split) -> SplitByEntity | SplitByTime:
     if isinstance(split, EntitySplit):
         data: SplitByEntity = {
             "columns": list(split.columns),

@@ -49,7 +49,9 @@ class RowRetention:
         logs = self._logs.get(table) or self._logs.get(family_table(table), {})
         sources = self._sources.get(table, [])
         if not sources:
-            return _longest([*logs.values(), *map(_limit, self._applied[table] if logs else ())])
+            return _longest_retention(
+                [*logs.values(), *map(_source_retention, self._applied[table] if logs else ())]
+            )
         names = {source.name for source in sources}
         sources = [*sources, *(each for each in self._applied[table] if each.name not in names)]
         readers = {self._projects.get(source.name) for source in sources}
@@ -60,14 +62,14 @@ class RowRetention:
             writer_limits += [
                 RetentionLimit() for each in writers if self._projects[each.name] not in readers
             ]
-        return _longest([*map(_limit, sources), *writer_limits])
+        return _longest_retention([*map(_source_retention, sources), *writer_limits])
 
 
-def _limit(source: Source) -> RetentionLimit:
+def _source_retention(source: Source) -> RetentionLimit:
     return RetentionLimit(source.event_time, source.keep)
 
 
-def _longest(limits: list[RetentionLimit]) -> RetentionLimit:
+def _longest_retention(limits: list[RetentionLimit]) -> RetentionLimit:
     periods = [limit.keep for limit in limits if limit.keep is not None]
     if len(periods) < len(limits) or len({limit.column for limit in limits}) != 1:
         return RetentionLimit()

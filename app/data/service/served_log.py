@@ -10,7 +10,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.service.prediction_table import tables_of
+from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
@@ -42,7 +42,7 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
     """Returns a sorted list of the model versions that used a service's features."""
     versions: set[Version] = set()
     names = [service, *(f"{service}.{side}" for side in SIDES)]
-    for table in _logs(lake):
+    for table in _log_tables(lake):
         log, service_filter = LakeEvents(lake, table), [Condition("service", "in", names)]
         for rows in log.pieces(log.latest(), ["family", "version"], service_filter):
             distinct = rows.group_by(rows.column_names).aggregate([])
@@ -52,7 +52,7 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
 
 def may_have_served(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
     """Returns a predicate for whether a version may be in the log, based on file statistics."""
-    tables = tables_of(lake, table_name(family))
+    tables = prediction_tables(lake, table_name(family))
     spans = [span for table in tables for span in lake.spans(table, "version")]
     return lambda version: any(span.least <= version <= span.most for span in spans)
 
@@ -96,7 +96,7 @@ def logged_rows(
 
     Large logs are sampled evenly over time.
     """
-    logs = (_read_log(lake, table, plan, versions) for table in _logs(lake))
+    logs = (_read_log(lake, table, plan, versions) for table in _log_tables(lake))
     parts = [log for log in logs if log is not None]
     if len(parts) < 2:
         return parts[0] if parts else None
@@ -134,13 +134,13 @@ def filter_by_versions(rows: pa.Table, versions: Collection[Version]) -> pa.Tabl
     return rows.filter(mask)
 
 
-def rows_of_request(lake: Lake, request: str, *where: Condition) -> Iterator[pa.Table]:
+def find_request_rows(lake: Lake, request: str, *where: Condition) -> Iterator[pa.Table]:
     """Yields a request's logged rows, one table at a time.
 
     ``request`` may also be a row id, such as ``ID/1``.
     """
     ids = [request, request.rpartition("/")[0]]
-    for table in _logs(lake):
+    for table in _log_tables(lake):
         rows = lake.scan(table, where=[*where, Condition("request_id", "in", ids)])
         if rows.num_rows:
             yield rows
@@ -149,11 +149,13 @@ def rows_of_request(lake: Lake, request: str, *where: Condition) -> Iterator[pa.
 def count_log_rows(lake: MaintainedLake, plan: ServicePlan) -> int:
     """Counts the rows in the prediction logs that contain a service's features."""
     outputs = {output.column for output in plan.outputs}
-    tables = [table for table in _logs(lake) if outputs <= set(lake.describe(table).schema.names)]
+    tables = [
+        table for table in _log_tables(lake) if outputs <= set(lake.describe(table).schema.names)
+    ]
     return sum(span.rows for table in tables for span in lake.spans(table, "at"))
 
 
-def _logs(lake: Lake) -> list[str]:
+def _log_tables(lake: Lake) -> list[str]:
     return [table for table in lake.tables() if table.startswith(LOG_PREFIX)]
 
 
@@ -176,40 +178,44 @@ def _read_log(
         for start, end in sample_windows(spans, window)
     ]
     rows = filter_by_versions(pa.concat_tables(parts), versions)
-    return as_logged(rows, plan) if rows.num_rows else None
+    return to_logged_rows(rows, plan) if rows.num_rows else None
 
 
-def as_logged(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
+def to_logged_rows(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
     """Extracts a plan's spine, served values and positions from prediction log rows."""
     features = [name for name in rows.column_names if name not in fixed_columns()]
     positions = [orjson.loads(text) for text in rows.column("positions").to_pylist()]
     outputs = [output.column for output in plan.outputs]
     return LoggedRows(
-        spine_of(rows, plan),
+        spine_from_log(rows, plan),
         {name: rows.column(name).combine_chunks() for name in outputs},
-        {view.role: [_position(p.get(view.role)) for p in positions] for view in plan.views},
+        {view.role: [_parse_position(p.get(view.role)) for p in positions] for view in plan.views},
         {name: _checkable_mask(rows, features.index(name)) for name in outputs},
     )
 
 
-def spine_of(rows: pa.Table, plan: ServicePlan) -> pa.Table:
+def spine_from_log(rows: pa.Table, plan: ServicePlan) -> pa.Table:
     """Builds a spine from the entity keys, request fields and timestamps of logged rows."""
     entities = [orjson.loads(text) for text in rows.column("entities").to_pylist()]
     requests = [orjson.loads(text) for text in rows.column("request").to_pylist()]
-    columns = {name: _column(entities, name, dtype) for name, dtype in plan.key_columns.items()}
+    columns = {
+        name: _extract_column(entities, name, dtype) for name, dtype in plan.key_columns.items()
+    }
     columns |= {
-        name: _column([{**e, **r} for e, r in zip(entities, requests, strict=True)], name, dtype)
+        name: _extract_column(
+            [{**e, **r} for e, r in zip(entities, requests, strict=True)], name, dtype
+        )
         for name, dtype in plan.request_columns.items()
     }
     return pa.table({**columns, AT: rows.column("at")})
 
 
-def _column(rows: Sequence[Mapping[str, Any]], name: str, dtype: str) -> pa.Array:
+def _extract_column(rows: Sequence[Mapping[str, Any]], name: str, dtype: str) -> pa.Array:
     # Requests from before a field was added do not have it.
     return pa.array([row.get(name) for row in rows], to_arrow(dtype))
 
 
-def _position(data: Mapping[str, Any] | None) -> Position:
+def _parse_position(data: Mapping[str, Any] | None) -> Position:
     if data is None:
         return NOWHERE
     return Position(data["version"], data["cut"], tuple(data["offsets"]))
@@ -230,7 +236,7 @@ def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None)
 
     Clients choose request ids, so an id may occur in several projects.
     """
-    for rows in rows_of_request(lake, request, NOT_SHADOW):
+    for rows in find_request_rows(lake, request, NOT_SHADOW):
         matches = rows.filter(pc.equal(request_ids(rows), request))
         if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)

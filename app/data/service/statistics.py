@@ -42,7 +42,7 @@ def compute(
         "start": None if stats.start is None else format_time(stats.start),
         "until": None if stats.until is None else format_time(stats.until),
         "rows": stats.rows,
-        "features": tuple(map(_feature_data, stats.features)),
+        "features": tuple(map(_serialize_statistics, stats.features)),
     }
     path = platform.home.statistics / f"{view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -51,7 +51,7 @@ def compute(
     return data
 
 
-def _feature_data(stats: FeatureStatistics) -> FeatureValueStatistics:
+def _serialize_statistics(stats: FeatureStatistics) -> FeatureValueStatistics:
     return {
         "feature": stats.feature,
         "dtype": stats.dtype,

@@ -65,7 +65,7 @@ def ingest_stream(
     admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
     before = _flush_and_count(platform, source)
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
-    conflicts = [*_conflicts(lake, source, typed_files)]
+    conflicts = [*_conflict_warnings(lake, source, typed_files)]
     with closing(_open_log(platform, source)) as log:
         writer: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
         report = append_files(
@@ -74,7 +74,7 @@ def ingest_stream(
     advance("landing", 0, 0)
     after = _flush_and_count(platform, source)
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
-    violations = _broken_rules(lake, source, dead_letter_snapshot)
+    violations = _count_rule_violations(lake, source, dead_letter_snapshot)
     has_table = source.table in lake.tables()
     result: IngestResult = {
         "table": source.table,
@@ -95,7 +95,7 @@ def ingest_stream(
     return result
 
 
-def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
+def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
     """Yields warnings for rows that have the same event id but different values."""
     if not source.id_columns:
         return
@@ -124,7 +124,7 @@ def _dead_letter_snapshot(lake: Lake, source: Source) -> int | None:
     return lake.describe(name).snapshot if name in lake.tables() else None
 
 
-def _broken_rules(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
+def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
     """Counts the events that each rule rejected since a dead-letter table snapshot."""
     latest = _dead_letter_snapshot(lake, source)
     if latest is None or source.expect is None or source.keeps_unexpected:

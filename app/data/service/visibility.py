@@ -83,7 +83,7 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
         views = [f"FeatureView/{part['view']['name']}" for part in training_set.plan["views"]]
         projects = creator_projects(Path(training_set.folder)) | projects_by_set[
             training_set.id
-        ] or _sole_reader(permissions, resources, training_set, views)
+        ] or _infer_owner(permissions, resources, training_set, views)
         is_readable = all(who.may(role, project) for role, project in permissions.reading(views))
         return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
 
@@ -112,7 +112,7 @@ def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
     return projects
 
 
-def _sole_reader(
+def _infer_owner(
     permissions: ChangePermissions,
     resources: Collection[Resource],
     training_set: TrainingSet,

@@ -71,7 +71,7 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
             continue
         if spec.rollout.by:
             fields = request_fields(services, library, spec)
-            _check_units(resource, "rollout.by", spec.rollout.by, fields)
+            _check_split_fields(resource, "rollout.by", spec.rollout.by, fields)
         arms = {stage.arm for stage in stages(spec.rollout)}
         if resource.project in strict_projects and arms != {SHADOW, CANARY}:
             raise DefinitionError(
@@ -99,7 +99,9 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
                 f"{resource.address}: requests for {resource.spec['model']} have no key",
                 "Set 'by' to the request fields that identify a customer.",
             )
-        _check_units(resource, "by", split_fields, {**plan.key_columns, **plan.request_columns})
+        _check_split_fields(
+            resource, "by", split_fields, {**plan.key_columns, **plan.request_columns}
+        )
 
 
 def missing_rollout_warnings(
@@ -123,7 +125,7 @@ def _strict_projects(resources: Sequence[Resource]) -> set[str]:
     return {r.name for r in projects if ProjectSpec.model_validate(r.spec).tier == STRICT_TIER}
 
 
-def _check_units(
+def _check_split_fields(
     resource: Resource, field: str, split_fields: Sequence[str], fields: Mapping[str, str]
 ) -> None:
     for name in split_fields:

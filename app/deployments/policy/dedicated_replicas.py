@@ -12,7 +12,12 @@ from enum import IntEnum
 
 from tondo.app.catalog.deployment_status import DEDICATED_REPLICAS_READY
 from tondo.features.durations import MINUTE, SECOND
-from tondo.serving.capacity.dedicated_replicas import LEAVING, NO_RESOURCES, Needs, Own
+from tondo.serving.capacity.dedicated_replicas import (
+    LEAVING,
+    NO_RESOURCES,
+    DedicatedAppStatus,
+    ReplicaResources,
+)
 
 HIGH_LOAD, LOW_LOAD = 0.5, 0.1
 """Utilization thresholds for moving a model to dedicated replicas and back to shared replicas."""
@@ -20,7 +25,7 @@ HIGH_LOAD_DELAY, LOW_LOAD_DELAY = 3 * MINUTE, 15 * MINUTE
 _POLL_INTERVAL = 20 * SECOND
 
 
-class Stage(IntEnum):
+class ReplicaStage(IntEnum):
     """The lifecycle stage of a model's dedicated replicas: absent, on standby, or serving."""
 
     NONE = 0
@@ -29,25 +34,25 @@ class Stage(IntEnum):
 
 
 def next_stage(
-    should_run: bool, dedicated: Own | None, needs: Needs = NO_RESOURCES
-) -> Stage | None:
+    should_run: bool, dedicated: DedicatedAppStatus | None, needs: ReplicaResources = NO_RESOURCES
+) -> ReplicaStage | None:
     """Returns the next stage for a model's dedicated replicas, or None if no change is due.
 
     Replicas that were started with different ``needs`` are stopped first.
     """
     if dedicated is None:
-        return Stage.THERE if should_run else None
+        return ReplicaStage.THERE if should_run else None
     should_run = should_run and dedicated.needs == needs
     if dedicated.state == LEAVING:
         return None
     if dedicated.is_asked:
-        return None if should_run and not dedicated.has_failed else Stage.THERE
+        return None if should_run and not dedicated.has_failed else ReplicaStage.THERE
     if not should_run:
-        return Stage.NONE
-    return Stage.ASKED if dedicated.is_ready else None
+        return ReplicaStage.NONE
+    return ReplicaStage.ASKED if dedicated.is_ready else None
 
 
-def served_by(should_run: bool, dedicated: Own | None) -> str:
+def describe_placement(should_run: bool, dedicated: DedicatedAppStatus | None) -> str:
     """Describes which replicas serve a model. Returns "" if it only uses shared replicas."""
     if dedicated is None:
         return "on shared replicas; dedicated replicas are about to start" if should_run else ""
@@ -69,7 +74,7 @@ class LoadSample:
     replicas: int
     by_model: Mapping[str, int] = field(default_factory=dict)
 
-    def share_since(self, before: LoadSample, model: str) -> float:
+    def utilization_since(self, before: LoadSample, model: str) -> float:
         """Returns the fraction of replica time that a model has used since ``before``.
 
         Counters reset when a replica is replaced, so the result may be an underestimate.
@@ -108,7 +113,7 @@ class LoadTracker:
 
     def __init__(self) -> None:
         self._last: LoadSample | None = None
-        self._weights: dict[str, LoadState] = {}
+        self._load_states: dict[str, LoadState] = {}
 
     def own(self, replicas: Mapping[str, str], existing: Collection[str] | None) -> frozenset[str]:
         """Returns the models that need dedicated replicas, based on replica mode and load.
@@ -117,19 +122,23 @@ class LoadTracker:
         """
         if existing is not None:
             auto_models = [model for model, mode in replicas.items() if mode == "auto"]
-            self._weights = {m: self._weights.get(m, LoadState(m in existing)) for m in auto_models}
-        busy_models = {model for model, state in self._weights.items() if state.is_heavy}
+            self._load_states = {
+                m: self._load_states.get(m, LoadState(m in existing)) for m in auto_models
+            }
+        busy_models = {model for model, state in self._load_states.items() if state.is_heavy}
         return frozenset(busy_models | {model for model, mode in replicas.items() if mode == "own"})
 
-    def weigh(self, measure: Callable[[], LoadSample | None], now: int) -> None:
+    def sample_load(self, measure: Callable[[], LoadSample | None], now: int) -> None:
         """Samples the load of ``auto`` models if the poll interval has elapsed."""
         previous = self._last
-        if not self._weights or (previous is not None and now - previous.at < _POLL_INTERVAL):
+        if not self._load_states or (previous is not None and now - previous.at < _POLL_INTERVAL):
             return
         sample = measure()
         if previous is not None and sample is not None:
-            self._weights = {
-                model: update_load_state(state, sample.share_since(previous, model), sample.at)
-                for model, state in self._weights.items()
+            self._load_states = {
+                model: update_load_state(
+                    state, sample.utilization_since(previous, model), sample.at
+                )
+                for model, state in self._load_states.items()
             }
         self._last = sample or previous

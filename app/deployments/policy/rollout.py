@@ -64,7 +64,7 @@ def stage_at(spec: RolloutSpec | None, number: int) -> Stage | None:
     return all_stages[min(number, len(all_stages) - 1)] if all_stages else None
 
 
-def split_of(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_us: int) -> Split:
+def traffic_split(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_us: int) -> Split:
     """Returns the traffic split for a stage."""
     fractions = {stage.arm: stage.percent / 100} if stage.percent else {}
     return Split(model, salt, str(stage.number), fractions, stage.arm == SHADOW, spec.by, late_us)
@@ -99,7 +99,7 @@ def decide(
 ) -> Decision:
     """Decides whether a stage that started at ``since`` (UTC µs) continues, passes or fails."""
     new, current = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
-    violation = breach(new, current, spec.abort_if)
+    violation = find_violation(new, current, spec.abort_if)
     if violation:
         return Stop(violation)
     remaining = since + stage.length - now
@@ -123,7 +123,7 @@ def _format_count(count: int) -> str:
     return f"over {(count - 1) // unit * unit:,}"
 
 
-def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
+def find_violation(new: Tally, current: Tally, limits: AbortSpec) -> str:
     """Describes the limit that the new version significantly exceeds, or returns ""."""
     guards = {
         "errors": (new.failed, current.failed, "failed"),
@@ -132,7 +132,9 @@ def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
     }
     for name, (count, baseline, outcome) in guards.items():
         tolerance = getattr(limits, name)
-        if is_higher(count, new.requests, rate_upper_bound(baseline, current.requests) + tolerance):
+        if exceeds_rate(
+            count, new.requests, rate_upper_bound(baseline, current.requests) + tolerance
+        ):
             reason = f": {new.reason}" if name == "errors" and new.reason else ""
             return (
                 f"{count:,} of its {new.requests:,} requests {outcome}, and {baseline:,} of "
@@ -150,7 +152,7 @@ def rate_upper_bound(count: int, total: int) -> float:
     return min((rate + square / 2 + margin) / (1 + square), 1.0)
 
 
-def is_higher(count: int, total: int, rate: float) -> bool:
+def exceeds_rate(count: int, total: int, rate: float) -> bool:
     """Returns whether ``count / total`` significantly exceeds ``rate`` in a sequential test."""
     rate = max(rate, _EPSILON)
     if rate >= 1 or count <= rate * total:

@@ -6,7 +6,7 @@ Commands must be safe to copy and paste, so each is followed by a semicolon or e
 from __future__ import annotations
 
 
-def after_refusal(name: str, advice: str = "", *, has_fallback: bool) -> str:
+def rejected_version(name: str, advice: str = "", *, has_fallback: bool) -> str:
     """Returns the hint for a rejected version. ``has_fallback`` means that undo is possible."""
     steps = f"retry: tondo rollout resume {name}"
     if has_fallback:
@@ -14,7 +14,7 @@ def after_refusal(name: str, advice: str = "", *, has_fallback: bool) -> str:
     return f"{advice.removesuffix('.')}; to {steps}" if advice else f"To {steps}"
 
 
-def without_version(family: str, reference: int | str) -> str:
+def missing_version(family: str, reference: int | str) -> str:
     """Returns the hint for a deployment whose version or alias does not exist."""
     listing = f"see the versions: tondo models list {family}"
     if reference == "champion":
@@ -24,18 +24,21 @@ def without_version(family: str, reference: int | str) -> str:
 
 def unfamiliar(name: str) -> str:
     """Returns the hint for inputs that differ from the training data."""
-    return f"Check these features. If they are correct: {_promote(name, 'inputs-checked')}"
+    return f"Check these features. If they are correct: {_promote_command(name, 'inputs-checked')}"
 
 
 def frozen(name: str) -> str:
     """Returns the hint for a rollout that is blocked by a spent error budget."""
-    return f"To see the budget: tondo slo; if the version cannot wait: {_promote(name, 'urgent')}"
+    return (
+        "To see the budget: tondo slo; if the version cannot wait: "
+        f"{_promote_command(name, 'urgent')}"
+    )
 
 
 def inconclusive(name: str) -> str:
     """Returns the hint for a stage with too few requests."""
     abort = f"tondo rollout abort {name} --reason inconclusive"
-    promote = _promote(name, "accepted")
+    promote = _promote_command(name, "accepted")
     return f"Wait for more requests, or continue: {promote}; to roll back: {abort}"
 
 
@@ -44,5 +47,5 @@ def paused(name: str) -> str:
     return f"To continue: tondo rollout resume {name}"
 
 
-def _promote(name: str, reason: str) -> str:
+def _promote_command(name: str, reason: str) -> str:
     return f"tondo rollout promote {name} --reason {reason}"

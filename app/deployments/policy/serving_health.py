@@ -76,7 +76,7 @@ def why_unserved(status: Status) -> str:
     return f"{UNSERVED}: {reason or 'the control loop has not processed it yet'}"
 
 
-def with_unhealthy(
+def add_unhealthy_deployments(
     items: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
 ) -> list[AttentionItem]:
     """Returns ``items`` plus an item for each unhealthy deployment not already listed.

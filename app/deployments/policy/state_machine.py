@@ -40,7 +40,7 @@ from tondo.app.errors import Conflict
 from tondo.app.retries import backoff
 from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.serving.arms.split import serving_name
-from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs
+from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, ReplicaResources
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Deployment:
     part: str = ""
     rollout: RolloutSpec | None = None
     replicas: str = "shared"
-    needs: Needs = NO_RESOURCES
+    needs: ReplicaResources = NO_RESOURCES
     late_us: int = 0
     frozen: bool = False
 
@@ -88,7 +88,7 @@ def advance(
         progress = replace(progress, generation=deployment.generation, began=now)
     if isinstance(target, str):
         phase = DEGRADED if progress.serving else PENDING
-        hint = hints.without_version(deployment.family, deployment.reference)
+        hint = hints.missing_version(deployment.family, deployment.reference)
         state = replace(progress, target=None, verdict=None, stage=-1, retries=0)
         return enter_phase(state, phase, now, target, hint=hint)
     if progress.target != target:
@@ -96,7 +96,7 @@ def advance(
     if progress.phase == VALIDATING:
         return _apply_verdict(deployment, progress, target, now)
     if progress.phase in (SUPERSEDED, PENDING):
-        return _begin(progress, target, now)
+        return _start_target(progress, target, now)
     if progress.stage >= 0:
         return _advance_stage(deployment, progress, target, replicas, now, staging_timeout)
     if progress.phase in (STAGING, PROMOTING):
@@ -118,10 +118,10 @@ def _retarget(progress: RolloutProgress, target: Candidate, now: int) -> Rollout
     if is_in_flight and progress.target is not None:
         message = f"version {progress.target.version} was superseded by {target.version}"
         return enter_phase(state, SUPERSEDED, now, message)
-    return _begin(state, target, now)
+    return _start_target(state, target, now)
 
 
-def _begin(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
+def _start_target(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
     """Starts validating the target, or loads it directly if it has served before."""
     if target in (progress.serving, progress.previous):
         return enter_phase(progress, STAGING, now, f"returning to version {target.version}")
@@ -187,7 +187,7 @@ def _retry_delay(progress: RolloutProgress) -> int:
     """Returns the retry delay (µs). Gate checks are cheap, so only loading backs off."""
     assert progress.verdict is not None
     is_costly = progress.verdict.transient
-    return backoff(progress.retries, _RETRY, _MAX_BACKOFF) if is_costly else _RETRY
+    return backoff(progress.retries, _RETRY_DELAY, _MAX_BACKOFF) if is_costly else _RETRY_DELAY
 
 
 def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
@@ -200,7 +200,7 @@ def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
 def _refusal_hint(name: str, progress: RolloutProgress) -> str:
     advice = progress.verdict.hint if progress.verdict else ""
     has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
-    return hints.after_refusal(name, advice, has_fallback=has_fallback)
+    return hints.rejected_version(name, advice, has_fallback=has_fallback)
 
 
 def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
@@ -344,7 +344,7 @@ def _wait_for_load(
 OUTAGES = ("Serve does not answer", "no replica is up")
 
 
-def outage_of(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
+def describe_outage(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
     """Returns the reason for a model's outage, or "" if it is serving or has no version yet."""
     pushed = progress.pushed
     if pushed is None:
@@ -405,7 +405,7 @@ def _verify_serving(
     return enter_phase(progress, STEADY, now, f"{summary}, but {reason}" if reason else summary)
 
 
-_RETRY, _MAX_BACKOFF = 60_000_000, 900_000_000
+_RETRY_DELAY, _MAX_BACKOFF = 60_000_000, 900_000_000
 _POLL_INTERVAL = 5_000_000
 
 
@@ -477,7 +477,7 @@ def abort(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutPr
     return roll_back(name, progress, ValidationVerdict(f"aborted {why}"), now)
 
 
-ORDERS: Mapping[str, RolloutAction] = {
+ROLLOUT_ACTIONS: Mapping[str, RolloutAction] = {
     "pause": pause,
     "resume": resume,
     "promote": promote,

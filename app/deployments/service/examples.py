@@ -23,7 +23,7 @@ def predict_command(model: str, request: ExampleRequest) -> str:
     return f"tondo predict {shlex.quote(model)} --json {shlex.quote(body)}"
 
 
-def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleRequest:
+def build_example_request(platform: Platform, version: ModelVersion, part: str) -> ExampleRequest:
     """Builds a JSON request from the keys and fields of the first training row.
 
     The values are null if the row cannot be read.
@@ -39,7 +39,7 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
     try:
         spine = find_set(platform.home, version.lineage.training_set).spine
         batch = next(pq.ParquetFile(spine).iter_batches(1))
-        row = {name: _value(batch.column(name), dtype) for name, dtype in types.items()}
+        row = {name: _cast_first_value(batch.column(name), dtype) for name, dtype in types.items()}
     except (NotFound, OSError, StopIteration, LookupError):
         row = {}
     request: ExampleRequest = {
@@ -50,7 +50,7 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
     return payload
 
 
-def _value(column: pa.Array, dtype: DType) -> Any:
+def _cast_first_value(column: pa.Array, dtype: DType) -> Any:
     """Returns a column's first value cast to the request's type, or None if the cast fails."""
     try:
         return column.cast(to_arrow(dtype))[0].as_py(maps_as_pydicts="lossy")

@@ -61,7 +61,7 @@ def explain(
         "contributions": [
             {
                 "feature": names[k],
-                "value": _value(package, row, k),
+                "value": _input_value(package, row, k),
                 "contribution": values[k].item(),
             }
             for k in order
@@ -91,7 +91,7 @@ def _output_index(answer: Answer, scores: Any, part: str) -> int:
     return answer.names.index(part)
 
 
-def _value(package: Package, row: pa.Table, index: int) -> Any:
+def _input_value(package: Package, row: pa.Table, index: int) -> Any:
     """Returns a model column's input value, or a dict by name if it has several inputs."""
     outputs = list(dict.fromkeys(package.manifest.columns[index].expr.names()))
     values = {name: row.column(name)[0].as_py() for name in outputs}

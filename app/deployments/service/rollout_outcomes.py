@@ -17,7 +17,11 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
-from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of
+from tondo.app.monitoring.service.live_quality import (
+    EvaluationPeriod,
+    known_outcomes,
+    read_prediction_logs,
+)
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY
@@ -86,7 +90,7 @@ def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int,
     model = load_project_model(platform, model_file(platform, family))
     plan = resolve(platform.library(), model.service)
     by_version: dict[int, list[PredictionErrors]] = {}
-    for log in logs_of(platform.lake(), model, plan, Period(since)):
+    for log in read_prediction_logs(platform.lake(), model, plan, EvaluationPeriod(since)):
         ids, versions = request_ids(log).to_numpy(), log.column("version").to_numpy()
         for answer, indices, rows in known_outcomes(platform, model, plan, log, _OUTCOME_WINDOW):
             if answer.kind in _COMPARABLE_KINDS:

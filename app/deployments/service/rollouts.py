@@ -23,7 +23,7 @@ from tondo.features.durations import duration
 UNDO = "undo"
 
 
-def rollout_of(platform: Platform, name: str) -> RolloutStatus:
+def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     """Returns a rollout's status, with its stages and the results of the latest stage."""
     name = platform.called("Deployment", name)
     with platform.catalog() as catalog:
@@ -37,7 +37,7 @@ def rollout_of(platform: Platform, name: str) -> RolloutStatus:
         "hint": ready.hint if ready else "",
         "current": progress.pushed.version if progress.pushed else None,
         "candidate": progress.beside.version if progress.beside else None,
-        "stages": [] if spec is None else _stages(spec, progress),
+        "stages": [] if spec is None else _describe_stages(spec, progress),
         "counts": deployment.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform.home, name, progress.began),
     }
@@ -59,7 +59,7 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
             result: UndoneRollout = commands.ask("undo_rollout", arguments)
             return result
         commands.ask("rollout", {**arguments, "order": action})
-    return rollout_of(platform, name)
+    return get_rollout_status(platform, name)
 
 
 def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
@@ -70,13 +70,13 @@ def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     name = platform.called("Deployment", name)
     result = compare_outcomes(platform, name)
     # Re-read the status: a new stage or rollout may have started during the comparison.
-    if result["worse"] and rollout_of(platform, name)["outcomes"]:
+    if result["worse"] and get_rollout_status(platform, name)["outcomes"]:
         order(platform, name, "abort", result["worse"])
     clear_record(platform.home, "rollout", name)
     return result
 
 
-def _stages(spec: RolloutSpec, progress: RolloutProgress) -> list[RolloutStage]:
+def _describe_stages(spec: RolloutSpec, progress: RolloutProgress) -> list[RolloutStage]:
     active = progress.stage if progress.began else None  # None while the version is loading
     return [
         {

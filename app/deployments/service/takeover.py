@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.data.service.served_log import load_version_package, spine_of
+from tondo.app.data.service.served_log import load_version_package, spine_from_log
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.served_rows import read_predictions
 from tondo.features.definitions.plan import ServicePlan
@@ -45,7 +45,7 @@ _POLICY = DriftPolicy(outside_floor=0.05)
 _COLUMNS = ["at", "entities", "request", "version"]
 
 
-def unfamiliar_inputs(platform: Platform, package: Package) -> str:
+def describe_input_drift(platform: Platform, package: Package) -> str:
     """Describes the live inputs that differ from a new version's training data.
 
     Returns "" if none differ, too few requests are logged, or the online store is not responding.
@@ -84,7 +84,7 @@ def _find_drift(
     online: OnlineStore, clock: Clock, package: Package, requests: pa.Table
 ) -> list[FeatureDrift]:
     """Returns the package's inputs that differ significantly from its training data."""
-    plan, spine = package.plan, spine_of(requests, package.plan)
+    plan, spine = package.plan, spine_from_log(requests, package.plan)
     rows = _read_online(online, clock, plan, spine)
     if rows is None:
         return []

@@ -25,8 +25,8 @@ def slo(
         "DEPLOYMENT": lambda row: row["deployment"],
         "TIER": lambda row: row["tier"],
         "PROMISED": lambda row: _format_percent(row["promised"]["availability"]),
-        "30 DAYS": lambda row: _availability(row["month"]),
-        "LAST HOUR": lambda row: _availability(row["hour"]),
+        "30 DAYS": lambda row: _format_availability(row["month"]),
+        "LAST HOUR": lambda row: _format_availability(row["hour"]),
         "BUDGET LEFT": _format_budget,
         "BURN RATE": lambda row: row["burnRate"],
         "LATE": lambda row: _format_percent(row["month"]["lateShare"]),
@@ -39,11 +39,11 @@ def slo(
         columns["ESTIMATED FAILURES"] = lambda row: row["month"]["estimated"]
     show_list(rows, columns, output, none="no deployments yet")
     if output is Output.table:
-        for line in _notes(rows):
+        for line in _footnotes(rows):
             note(line)
 
 
-def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
+def _footnotes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
     """Yields footnotes about estimated or missing figures."""
     if _has_downtime(rows):
         yield (
@@ -59,7 +59,7 @@ def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
     return any(row["month"].get("downSeconds") for row in rows)
 
 
-def _availability(period: SloPeriod) -> str | None:
+def _format_availability(period: SloPeriod) -> str | None:
     return "unknown" if period.get("unobservedSeconds") else _format_percent(period["availability"])
 
 

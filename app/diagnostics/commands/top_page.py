@@ -11,7 +11,7 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
 from tondo.app.diagnostics.commands.recent_traffic import traffic_between
 from tondo.app.terminal.output import format_count, format_short_time
 
@@ -34,13 +34,16 @@ def render_plain(before: PlatformOverview, now: PlatformOverview) -> str:
 
 def render_overview(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
     """Renders the overview. Rates and latencies cover the interval between the samples."""
-    parts = [_attention_section(with_unhealthy(now["needed"], now["deployments"])), Text()]
+    parts = [
+        _attention_section(add_unhealthy_deployments(now["needed"], now["deployments"])),
+        Text(),
+    ]
     if now["deployments"]:
-        parts += [_tiers(now["deployments"]), Text(), _deployments(before, now)]
+        parts += [_tiers_table(now["deployments"]), Text(), _deployments_table(before, now)]
     else:
         parts.append(Text("Nothing is deployed yet. Run tondo deploy in a project."))
     if now["streams"]:
-        parts += [Text(), _streams(now["streams"])]
+        parts += [Text(), _streams_table(now["streams"])]
     return Group(Text(format_short_time(now["at"]), style="dim"), *parts)
 
 
@@ -63,25 +66,27 @@ def _attention_section(rows: Sequence[AttentionItem]) -> RenderableType:
     return text
 
 
-def _tiers(rows: Sequence[DeploymentOverview]) -> Table:
-    table = _table("TIER", "DEPLOYMENTS", "PROMISED", "LEAST BUDGET LEFT")
+def _tiers_table(rows: Sequence[DeploymentOverview]) -> Table:
+    table = _create_table("TIER", "DEPLOYMENTS", "PROMISED", "LEAST BUDGET LEFT")
     for tier in sorted({row["tier"] for row in rows}):
         tier_rows = [row for row in rows if row["tier"] == tier]
         budgets = [row["budgetLeft"] for row in tier_rows if row["budgetLeft"] is not None]
         target = max(row["promised"]["availability"] for row in tier_rows)
-        table.add_row(str(tier), str(len(tier_rows)), f"{100 * target:.6g}%", _budget(budgets))
+        table.add_row(
+            str(tier), str(len(tier_rows)), f"{100 * target:.6g}%", _format_min_budget(budgets)
+        )
     return table
 
 
-def _budget(budgets: Sequence[float]) -> Text:
+def _format_min_budget(budgets: Sequence[float]) -> Text:
     if not budgets:
         return Text("-")
     return Text(f"{min(budgets):.0%}", style="" if min(budgets) > 0.25 else "red")
 
 
-def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
+def _deployments_table(before: PlatformOverview, now: PlatformOverview) -> Table:
     """Builds the deployments table, busiest first."""
-    table = _table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
+    table = _create_table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
     # Replica counts miss requests that never arrived, so show the health state too.
     has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
     if has_states:
@@ -96,19 +101,19 @@ def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
         budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
         cells = [
             f"{traffic.requests / seconds:,.1f}" if seconds > 0 else "-",
-            *(_milliseconds(traffic.quantile(quantile)) for quantile in (0.5, 0.99)),
+            *(_format_milliseconds(traffic.quantile(quantile)) for quantile in (0.5, 0.99)),
             *(
                 _format_percent(traffic.share(count))
                 for count in (traffic.failed, traffic.degraded)
             ),
         ]
         state = [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
-        table.add_row(row["deployment"], *cells, _budget(budgets), *state)
+        table.add_row(row["deployment"], *cells, _format_min_budget(budgets), *state)
     return table
 
 
-def _streams(rows: Sequence[StreamedSource]) -> Table:
-    table = _table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
+def _streams_table(rows: Sequence[StreamedSource]) -> Table:
+    table = _create_table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
     partitions = ((row["source"], partition) for row in rows for partition in row["partitions"])
     for source, partition in partitions:
         health, name = partition["state"], f"{source}/{partition['partition']}"
@@ -121,7 +126,7 @@ def _streams(rows: Sequence[StreamedSource]) -> Table:
     return table
 
 
-def _table(first_column: str, *other_columns: str) -> Table:
+def _create_table(first_column: str, *other_columns: str) -> Table:
     """Creates a table that truncates only its first column on narrow terminals."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
     table.add_column(first_column, overflow="ellipsis")
@@ -134,7 +139,7 @@ def _sample_time(overview: PlatformOverview) -> datetime:
     return datetime.fromisoformat(overview["at"])
 
 
-def _milliseconds(micros: int | None) -> str:
+def _format_milliseconds(micros: int | None) -> str:
     return "-" if micros is None else f"{micros / 1_000:.1f}"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.diagnostics.results.status import DoctorFinding, LogEntry, NextStep, ProcessStatus
-from tondo.app.diagnostics.service.doctor import examine
+from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.diagnostics.service.logs import logs
 from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
@@ -25,7 +25,7 @@ def status(platform: Platform, who: Identity) -> list[ProcessStatus]:
 def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     """Checks the installation and suggests fixes. Members see only their projects' checks."""
     if who.may(Role.OPERATOR, EVERYWHERE):
-        return [finding.data() for finding in examine(platform)]
+        return [finding.data() for finding in run_doctor_checks(platform)]
     from tondo.app.diagnostics.operations.overview import (
         attention_items,  # a slow import that `status` does not need
     )

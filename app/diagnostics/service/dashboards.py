@@ -15,11 +15,11 @@ import yaml
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CONFIGS, Settings
 
-_FILES = CONFIGS / "monitoring"
+_TEMPLATE_DIR = CONFIGS / "monitoring"
 _PREFIX = "ray_"
 _RULES = "tondo.rules.yaml"
-_SOURCE = {"type": "prometheus", "uid": "${prometheus}"}
-_WIDTH, _HEIGHT = 8, 7
+_DATASOURCE = {"type": "prometheus", "uid": "${prometheus}"}
+_PANEL_WIDTH, _PANEL_HEIGHT = 8, 7
 """Panel size in Grafana grid units. The grid is 24 units wide."""
 _GRAFANA_PORT = 3000
 
@@ -38,15 +38,17 @@ def export(platform: Platform, folder: Path) -> list[Path]:
     prometheus, rules = folder / "prometheus.yaml", folder / _RULES
     dashboard = folder / "tondo-dashboard.json"
     prometheus.write_text(yaml.safe_dump(_prometheus_config(platform), sort_keys=False))
-    shutil.copyfile(_FILES / "rules.yaml", rules)
-    dashboard.write_bytes(orjson.dumps(_dashboard(known_metrics()), option=orjson.OPT_INDENT_2))
+    shutil.copyfile(_TEMPLATE_DIR / "rules.yaml", rules)
+    dashboard.write_bytes(
+        orjson.dumps(_build_dashboard(known_metrics()), option=orjson.OPT_INDENT_2)
+    )
     return [prometheus, rules, dashboard, *_export_grafana(platform, folder.resolve())]
 
 
 def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
     """Returns the metric descriptions from ``metrics.yaml``, keyed by group and metric name."""
     groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
-        (_FILES / "metrics.yaml").read_text()
+        (_TEMPLATE_DIR / "metrics.yaml").read_text()
     )
     return groups
 
@@ -66,7 +68,7 @@ def _prometheus_config(platform: Platform) -> dict[str, Any]:
     }
 
 
-def _dashboard(groups: Mapping[str, Mapping[str, MetricDescription]]) -> dict[str, Any]:
+def _build_dashboard(groups: Mapping[str, Mapping[str, MetricDescription]]) -> dict[str, Any]:
     source = {"name": "prometheus", "type": "datasource", "query": "prometheus"}
     return {
         "uid": "tondo",
@@ -88,14 +90,19 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
         yield {"id": next(ids), "type": "row", "title": group, "gridPos": row, "panels": []}
         top += 1
         for index, (name, metric) in enumerate(metrics.items()):
-            line, column = divmod(index, 24 // _WIDTH)
-            position = {"x": column * _WIDTH, "y": top + line * _HEIGHT, "w": _WIDTH, "h": _HEIGHT}
+            line, column = divmod(index, 24 // _PANEL_WIDTH)
+            position = {
+                "x": column * _PANEL_WIDTH,
+                "y": top + line * _PANEL_HEIGHT,
+                "w": _PANEL_WIDTH,
+                "h": _PANEL_HEIGHT,
+            }
             yield {
                 "id": next(ids),
                 "type": "timeseries",
                 "title": metric["says"],
                 "description": f"{_PREFIX}{name}",
-                "datasource": _SOURCE,
+                "datasource": _DATASOURCE,
                 "gridPos": position,
                 "fieldConfig": {"defaults": {"unit": metric["unit"], "min": 0}, "overrides": []},
                 "targets": [
@@ -103,7 +110,7 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
                     for ref, query, legend in _queries(name, metric["by"])
                 ],
             }
-        top += -(-len(metrics) // (24 // _WIDTH)) * _HEIGHT
+        top += -(-len(metrics) // (24 // _PANEL_WIDTH)) * _PANEL_HEIGHT
 
 
 def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:

@@ -50,7 +50,7 @@ class Finding:
         return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
-def examine(platform: Platform) -> list[Finding]:
+def run_doctor_checks(platform: Platform) -> list[Finding]:
     """Runs every check in order. An exception in a check is reported as a finding."""
     return [finding for check in _CHECKS for finding in _run_check(check, platform)]
 

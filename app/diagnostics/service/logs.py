@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tondo.features.system.clock import Clock
 
 _STANDARD_FIELDS = ("time", "level", "logger", "message", "node")
-_FILES = "worker-*.err*"
+_LOG_FILE_PATTERN = "worker-*.err*"
 """Glob pattern for Ray's per-worker stderr files."""
 _TIMEOUT_S = 30.0
 
@@ -61,7 +61,7 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
     warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable]
     rows = [(line["time"], _to_entry(line)) for line in lines]
     if request:
-        rows += _predictions(platform, request, access)
+        rows += _prediction_entries(platform, request, access)
     # A request received after startup cannot have log lines from an earlier run.
     if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
         warnings += earlier_run_warnings(platform.home, platform.clock, cluster.started_at, since)
@@ -117,17 +117,17 @@ def _to_entry(line: NodeLogLine) -> LogEntry:
     }
 
 
-def _predictions(
+def _prediction_entries(
     platform: Platform, request: str, access: LogAccess
 ) -> Iterator[tuple[float, LogEntry]]:
     """Yields a timestamp and log entry for each prediction logged for a request."""
     # Imported lazily to keep the remote log-reading tasks lightweight.
-    from tondo.app.data.service.served_log import rows_of_request
+    from tondo.app.data.service.served_log import find_request_rows
     from tondo.training.package.answer import PREDICTION
 
     if not platform.has_lake:
         return
-    for table in rows_of_request(platform.lake(), request):
+    for table in find_request_rows(platform.lake(), request):
         for row in table.to_pylist():
             at = int(row["logged_at"].timestamp() * SECOND)
             if not access.allows_prediction(row["family"], at):
@@ -149,7 +149,7 @@ def _predictions(
 def read_log_lines(folder: Path, text: str, since: float) -> Iterator[LogLine]:
     """Yields the JSON log lines in a folder that contain ``text``, from ``since`` (s) onward."""
     encoded = orjson.dumps(text)[1:-1]
-    for path in folder.glob(_FILES):
+    for path in folder.glob(_LOG_FILE_PATTERN):
         if path.stat().st_mtime < since:
             continue
         with path.open("rb") as file:

@@ -11,7 +11,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.online import unmaterialized_views
-from tondo.app.deployments.service.examples import example_of, predict_command
+from tondo.app.deployments.service.examples import build_example_request, predict_command
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library, resolve
 from tondo.training.gallery import Gallery, aliases_of
@@ -29,11 +29,11 @@ def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
     Returns None if no step remains or the caller lacks permission to run it.
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        command, project = next(_commands(platform, catalog, gallery, who), ("", ""))
+        command, project = next(_remaining_steps(platform, catalog, gallery, who), ("", ""))
     return command if command and can_follow(who, command, project) else None
 
 
-def _commands(
+def _remaining_steps(
     platform: Platform, catalog: Catalog, gallery: Gallery, who: Identity
 ) -> Iterator[tuple[str, str]]:
     """Yields the remaining setup steps as (command, project) pairs.
@@ -74,7 +74,7 @@ def _commands(
     for deployment in visible_resources("Deployment"):
         spec = DeploymentSpec.model_validate(deployment.spec)
         version = gallery.get(spec.family, spec.reference)
-        request = example_of(platform, version, spec.part)
+        request = build_example_request(platform, version, spec.part)
         yield predict_command(spec.served_as, request), deployment.project
 
 

@@ -29,20 +29,20 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return list(rows)
-    projects, visible = _projects(platform, rows), []
+    projects, visible = _subject_projects(platform, rows), []
     for row in rows:
         project = projects.get(row.subject, "")
         if who.may(Role.VIEWER, project):
             visible.append(replace(row, why=hint_for(who, row.why, project)))
         elif not row.subject:
-            visible.append(replace(row, why="" if _state(row) == OK else ASK_OPERATOR))
+            visible.append(replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR))
     return visible
 
 
 def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
     """Converts status rows and open issues into ``tondo doctor`` findings."""
     for row in rows:
-        state, summary = _state(row), f"desired: {row.desired}, running: {row.running}"
+        state, summary = _finding_state(row), f"desired: {row.desired}, running: {row.running}"
         if state == OK:
             yield Finding(row.process, state, summary)
         elif row.subject.startswith("Deployment/"):
@@ -57,7 +57,7 @@ def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> It
         )
 
 
-def _state(row: StatusRow) -> str:
+def _finding_state(row: StatusRow) -> str:
     if row.running in _NOT_RUNNING:
         return BROKEN
     # A process that is up has its counters in ``why``; other rows use it only for problems.
@@ -65,7 +65,7 @@ def _state(row: StatusRow) -> str:
     return NOTICE if has_problem else OK
 
 
-def _projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[str, str]:
+def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[str, str]:
     """Maps each possible row subject to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]

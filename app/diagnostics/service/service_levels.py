@@ -26,7 +26,7 @@ from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.drift import SourceFreshness
-from tondo.app.monitoring.service.freshness import Freshness, freshness_of
+from tondo.app.monitoring.service.freshness import Freshness, check_freshness
 from tondo.app.slo.policy.downtime import Downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.slo.results import ServiceLevels, SloPeriod
@@ -42,7 +42,7 @@ _STALE_AFTER = MINUTE
 """How long without new counts before counting is considered to have stopped."""
 
 
-class ModelLevels(NamedTuple):
+class ModelServiceLevels(NamedTuple):
     """A deployed model or chain, with its project's SLOs and its request outcomes."""
 
     model: str
@@ -72,8 +72,8 @@ class ModelLevels(NamedTuple):
                 "p99Ms": slo.p99_ms,
                 "freshness": duration(slo.freshness),
             },
-            "month": _counts(self.month),
-            "hour": _counts(self.hour),
+            "month": _to_slo_period(self.month),
+            "hour": _to_slo_period(self.hour),
             "budgetLeft": self.budget_left,
             "burnRate": self.hour.spent(slo.availability),
             "state": self.health.state,
@@ -81,7 +81,7 @@ class ModelLevels(NamedTuple):
         }
 
 
-def measure_models(platform: Platform, project: str = "") -> list[ModelLevels]:
+def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLevels]:
     """Returns service levels for all deployed models and chains, optionally in one project.
 
     Raises NotFound if the project does not exist.
@@ -99,7 +99,7 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelLevels]:
             spec, since = projects[resource.project], created.get(resource.address, 0)
             month, hour = (snapshot.period(model, length, since) for length in (WINDOW, RECENT))
             health = signals.health(model, resource.address, spec.slo.availability)
-            levels.append(ModelLevels(model, resource, spec, month, hour, health))
+            levels.append(ModelServiceLevels(model, resource, spec, month, hour, health))
     return levels
 
 
@@ -204,7 +204,7 @@ def service_levels(
     return rows
 
 
-def _counts(period: Period) -> SloPeriod:
+def _to_slo_period(period: Period) -> SloPeriod:
     counts = period.counts
     return {
         "requests": counts.requests,
@@ -242,7 +242,7 @@ class _FreshnessCache:
             self._cache[key] = Freshness(source.name, None)
             if source.at is not None or source.table in self._tables:
                 with suppress(Unavailable):  # an unreachable external table
-                    (self._cache[key],) = freshness_of(self._lake, [source], self.now, max_age)
+                    (self._cache[key],) = check_freshness(self._lake, [source], self.now, max_age)
         return self._cache[key]
 
     @cached_property

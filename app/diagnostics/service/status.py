@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployed_models, services_of
-from tondo.app.cluster.service.processes import memory_of, processes_of
+from tondo.app.cluster.service.processes import processes_of, total_private_memory
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.diagnostics.results.status import ProcessStatus
 from tondo.app.diagnostics.service.next_step import views_to_materialize
@@ -25,7 +25,7 @@ from tondo.app.installation.settings import Settings
 from tondo.app.streams.results import StreamWorkerHealth
 from tondo.features.definitions.library import Library
 from tondo.serving.arms.split import CURRENT
-from tondo.serving.capacity.dedicated_replicas import Own
+from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus
 from tondo.serving.models.desired import load_state
 
 T = TypeVar("T")
@@ -78,7 +78,7 @@ class ClusterSnapshot:
     control: Mapping[str, Any]
     serving: Mapping[int, tuple[str, int | None]]
     jobs: tuple[str, ...]
-    own: Mapping[str, Own] = field(default_factory=dict)
+    own: Mapping[str, DedicatedAppStatus] = field(default_factory=dict)
     api: str = ""
     apart: frozenset[str] = frozenset()
     services: Collection[Service] | None = ()
@@ -90,7 +90,7 @@ def status(platform: Platform) -> list[StatusRow]:
     with platform.catalog() as catalog:
         stored = catalog.list()
     library = platform.library()
-    view_rows = _offline_features(platform, library, stored)
+    view_rows = _unmaterialized_view_rows(platform, library, stored)
     deployments = [each for each in stored if each.resource.kind == "Deployment"]
     snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
@@ -100,19 +100,19 @@ def status(platform: Platform) -> list[StatusRow]:
     if not isinstance(snapshot, ClusterSnapshot):
         reason = "the platform is not running: tondo up"
         deployment_rows = (
-            replace(_deployment(each), running=DOWN, why=reason) for each in deployments
+            replace(_deployment_row(each), running=DOWN, why=reason) for each in deployments
         )
         return [_ray_down_row(cluster, snapshot), *deployment_rows, *view_rows]
     assert cluster is not None
     return [
-        _ray(cluster),
-        _control(snapshot),
+        _ray_row(cluster),
+        _control_row(snapshot),
         *_serving_rows(platform.settings, snapshot),
-        *_api(platform.settings, snapshot),
-        *_services(platform.home, snapshot),
-        *_actors(platform.settings, library, snapshot),
+        *_api_rows(platform.settings, snapshot),
+        *_service_rows(platform.home, snapshot),
+        *_actor_rows(platform.settings, library, snapshot),
         *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in snapshot.jobs),
-        *map(_deployment, deployments),
+        *map(_deployment_row, deployments),
         *_draining_rows(platform.home, stored),
         *view_rows,
     ]
@@ -211,17 +211,17 @@ def _serve_state(application: str) -> tuple[str, int | None]:
     return details.status.value, predictor.replica_states.get("RUNNING", 0) if predictor else 0
 
 
-def _ray(cluster: Cluster) -> StatusRow:
+def _ray_row(cluster: Cluster) -> StatusRow:
     if not cluster.owned:
         return StatusRow("ray", UP, UP, f"joined at {cluster.address}")
     processes = processes_of(cluster)
-    memory = memory_of(processes) / 2**20
+    memory = total_private_memory(processes) / 2**20
     return StatusRow(
         "ray", UP, UP, f"{len(processes)} processes, {memory:,.0f} MiB, {cluster.address}"
     )
 
 
-def _control(snapshot: ClusterSnapshot) -> StatusRow:
+def _control_row(snapshot: ClusterSnapshot) -> StatusRow:
     control = snapshot.control
     if not control:
         return StatusRow("tondo:control", UP, DOWN, "restart it: tondo up")
@@ -252,7 +252,7 @@ def _serving_rows(settings: Settings, snapshot: ClusterSnapshot) -> Iterator[Sta
         )
 
 
-def _api(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:
+def _api_rows(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:
     if settings.http.api == "off":
         return []
     is_up = snapshot.api == "RUNNING"
@@ -261,7 +261,7 @@ def _api(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:
     ]
 
 
-def _services(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
+def _service_rows(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
     try:
         services = started_services(home)
     except DamagedData as error:
@@ -276,7 +276,7 @@ def _services(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
             yield StatusRow(service.title, UP, DOWN, f"start it: {service.command} start")
 
 
-def _actors(settings: Settings, library: Library, snapshot: ClusterSnapshot) -> list[StatusRow]:
+def _actor_rows(settings: Settings, library: Library, snapshot: ClusterSnapshot) -> list[StatusRow]:
     from tondo.app.cluster.service.loop.plane import desired_actors
     from tondo.app.installation.actor_names import stream_actors
 
@@ -300,7 +300,7 @@ def _format_worker_health(health: StreamWorkerHealth | None) -> str:
     if health["quarantined_events"]:
         parts.append(f"{health['quarantined_events']:,} quarantined, see its dead letters")
     if "topic" in health:
-        parts += filter(None, [_message_counts(health), health["topic"]["alert"]])
+        parts += filter(None, [_format_message_counts(health), health["topic"]["alert"]])
     if health.get("is_starting"):
         parts.append("connecting")
     if health["failing"]:
@@ -310,7 +310,7 @@ def _format_worker_health(health: StreamWorkerHealth | None) -> str:
     return "; ".join(parts)
 
 
-def _message_counts(health: StreamWorkerHealth) -> str:
+def _format_message_counts(health: StreamWorkerHealth) -> str:
     topic = health["topic"]
     text = (
         f"{topic['messages']:,} messages = {topic['events']:,} events + {topic['tombstones']:,} "
@@ -340,7 +340,7 @@ def _draining_rows(home: Home, stored: tuple[StoredResource, ...]) -> list[Statu
     ]
 
 
-def is_leaving(process: str, model: str) -> bool:
+def is_draining_row(process: str, model: str) -> bool:
     """Returns whether a status row refers to a model whose deployment was deleted.
 
     If ``model`` is empty, any such model matches.
@@ -348,7 +348,7 @@ def is_leaving(process: str, model: str) -> bool:
     return process == _DRAINING_PREFIX + model if model else process.startswith(_DRAINING_PREFIX)
 
 
-def _deployment(stored: StoredResource) -> StatusRow:
+def _deployment_row(stored: StoredResource) -> StatusRow:
     status, ready = stored.status, stored.status.condition("Ready")
     serving = status.detail.get("serving")
     unserved_reason = why_unserved(status)
@@ -357,10 +357,10 @@ def _deployment(stored: StoredResource) -> StatusRow:
     if serving and unserved_reason:
         reason = f"{status.phase}: {unserved_reason}"
     address = stored.resource.address
-    return StatusRow(address, _reference(stored), running, reason, address)
+    return StatusRow(address, _format_reference(stored), running, reason, address)
 
 
-def _offline_features(
+def _unmaterialized_view_rows(
     platform: Platform, library: Library, stored: tuple[StoredResource, ...]
 ) -> list[StatusRow]:
     """Returns a row for each unmaterialized view that a deployed model depends on."""
@@ -377,7 +377,7 @@ def _offline_features(
     ]
 
 
-def _reference(deployment: StoredResource) -> str:
+def _format_reference(deployment: StoredResource) -> str:
     """Formats a deployment's model reference as ``family:3`` or ``family@alias``."""
     family, version = deployment.resource.spec["family"], str(deployment.resource.spec["version"])
     return f"{family}:{version}" if version.isdecimal() else f"{family}@{version.removeprefix('@')}"

@@ -17,7 +17,7 @@ from tondo.app.discovery.results import (
     ViewDescription,
     ViewInputs,
 )
-from tondo.app.discovery.service.rows import rows_of
+from tondo.app.discovery.service.rows import feature_listing_rows
 from tondo.app.discovery.service.search import Discovery
 from tondo.app.errors import NotFound
 from tondo.features.definitions.library import Library
@@ -67,7 +67,7 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
     view = view.partition("@")[0]
     library = _library_for_view(discovery, view)
     definition = library.any_view(view)
-    rows = rows_of(library, definition)
+    rows = feature_listing_rows(library, definition)
     row = next((row for row in rows if row["feature"] == feature), None)
     if row is None:
         hint = did_you_mean(feature, [row["feature"] for row in rows], "features")
@@ -77,8 +77,8 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
         **row,
         "fingerprint": definition.fingerprint,
         "madeOf": upstream_columns(discovery, node),
-        "features": _features(discovery.index.readers(node)),
-        **downstream_users(discovery, [node]),
+        "features": _feature_names(discovery.index.readers(node)),
+        **downstream_consumers(discovery, [node]),
     }
 
 
@@ -94,7 +94,7 @@ def _library_for_view(discovery: Discovery, view: str) -> Library:
     return discovery.library(addresses)
 
 
-def _inputs(view: FeatureView | RequestView) -> ViewInputs:
+def _view_inputs(view: FeatureView | RequestView) -> ViewInputs:
     if isinstance(view, RequestView):
         return {"request": dict(view.request)}
     source = view.source
@@ -109,7 +109,7 @@ def _inputs(view: FeatureView | RequestView) -> ViewInputs:
 def _describe_view(
     discovery: Discovery, library: Library, view: FeatureView | RequestView
 ) -> ViewDescription:
-    rows = rows_of(library, view)
+    rows = feature_listing_rows(library, view)
     return {
         "view": view.name,
         "kind": type(view).__name__,
@@ -117,9 +117,9 @@ def _describe_view(
         "owner": view.owner,
         "description": view.description,
         "tags": list(view.tags),
-        **_inputs(view),
+        **_view_inputs(view),
         "features": rows,
-        **downstream_users(discovery, [f"feature/{row['ref']}" for row in rows]),
+        **downstream_consumers(discovery, [f"feature/{row['ref']}" for row in rows]),
     }
 
 
@@ -129,7 +129,7 @@ def _describe_service(
     from tondo.features.definitions.library import resolve
 
     plan, node = resolve(library, service), f"service/{service.name}"
-    consumers = downstream_users(discovery, [node])
+    consumers = downstream_consumers(discovery, [node])
     return {
         "service": service.name,
         "owner": service.owner,
@@ -158,7 +158,7 @@ def _describe_source(discovery: Discovery, library: Library, name: str) -> Sourc
         "owner": source.owner,
         "description": source.description,
         "columns": dict(schema),
-        **_readers(discovery, [f"column/{name}.{column}" for column in schema]),
+        **_column_consumers(discovery, [f"column/{name}.{column}" for column in schema]),
     }
 
 
@@ -166,7 +166,7 @@ def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
     """Describes a source column (by source or table name) or a request field."""
     prefix = ref.partition(".")[0]
     if prefix == "request":
-        readers = _readers(discovery, [f"column/{ref}"])
+        readers = _column_consumers(discovery, [f"column/{ref}"])
         return {
             "column": ref,
             "features": readers["features"],
@@ -191,7 +191,7 @@ def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
         "column": f"{source.name}.{name}",
         "dtype": schema[name],
         "table": source.table,
-        **_readers(discovery, [f"column/{source.name}.{name}"]),
+        **_column_consumers(discovery, [f"column/{source.name}.{name}"]),
     }
 
 
@@ -213,15 +213,15 @@ def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription
         "model": family,
         "services": _names_of_kind("service", discovery.index.upstream_nodes(node)),
         "madeOf": upstream_columns(discovery, node),
-        "deployments": downstream_users(discovery, [node])["deployments"],
+        "deployments": downstream_consumers(discovery, [node])["deployments"],
     }
 
 
-def _readers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
+def _column_consumers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their consumers."""
     readers = {reader for node in nodes for reader in discovery.index.readers(node)}
-    consumers: DefinitionUsers = downstream_users(discovery, nodes)
-    return {"features": _features(readers), **consumers}
+    consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
+    return {"features": _feature_names(readers), **consumers}
 
 
 def upstream_columns(discovery: Discovery, node: str) -> list[str]:
@@ -229,7 +229,7 @@ def upstream_columns(discovery: Discovery, node: str) -> list[str]:
     return _names_of_kind("column", discovery.index.upstream_nodes(node))
 
 
-def downstream_users(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
+def downstream_consumers(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
     """Returns the services, models and deployments downstream of any of the nodes."""
     readers = {reader for node in nodes for reader in discovery.index.readers(node)}
     return {
@@ -239,7 +239,7 @@ def downstream_users(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage
     }
 
 
-def _features(nodes: Iterable[str]) -> list[str]:
+def _feature_names(nodes: Iterable[str]) -> list[str]:
     """Returns the feature names among the nodes, excluding ``view:*`` group nodes."""
     return [name for name in _names_of_kind("feature", nodes) if not name.endswith(":*")]
 

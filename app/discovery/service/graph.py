@@ -10,9 +10,9 @@ from tondo.app.discovery.results import LineageGraph
 from tondo.app.discovery.service.index import FeatureIndex
 from tondo.app.errors import NotFound
 
-_KINDS = ("column", "feature", "service", "model", "deployment")
+_NODE_KINDS = ("column", "feature", "service", "model", "deployment")
 """The node kinds, from upstream to downstream."""
-_KIND_OF = {
+_RESOURCE_KINDS = {
     "source": "Source",
     "service": "FeatureService",
     "model": "ModelFamily",
@@ -20,7 +20,9 @@ _KIND_OF = {
 }
 
 
-def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) -> LineageGraph:
+def build_lineage_graph(
+    index: FeatureIndex, root: str, is_visible: Callable[[str], bool]
+) -> LineageGraph:
     """Returns the lineage graph around a node, which is named ``kind/name``.
 
     ``hidden`` counts the nodes that the caller cannot access. Raises NotFound if the node itself is
@@ -32,7 +34,7 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
             f'"{root}" not found',
             "Use the format feature/VIEW:FEATURE or column/SOURCE.COLUMN.",
         )
-    inputs = _without_groups(index.reads_among(related))
+    inputs = _expand_groups(index.edges_between(related))
     nodes = {node for node in related if not _is_group(node)}
     visible = {node for node in nodes if is_visible(node)}
     links = [
@@ -42,7 +44,7 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
         if upstream in visible
     ]
     linked = {node for link in links for node in link} | ({root} & visible)
-    depths = _depths(linked, links)
+    depths = _assign_layers(linked, links)
     return {
         "of": root,
         "things": [
@@ -55,7 +57,7 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
     }
 
 
-def addresses_of(node: str) -> tuple[str, ...]:
+def owner_addresses(node: str) -> tuple[str, ...]:
     """Lists the resources that may own a node, most likely first. Empty for request fields."""
     kind, _, name = node.partition("/")
     if kind == "feature":
@@ -65,7 +67,7 @@ def addresses_of(node: str) -> tuple[str, ...]:
         parts = name.split(".")  # names of sources and of columns may contain dots
         sources = (".".join(parts[:end]) for end in range(len(parts) - 1, 0, -1))
         return () if parts[0] == "request" else tuple(f"Source/{source}" for source in sources)
-    return (f"{_KIND_OF.get(kind, kind)}/{name}",)
+    return (f"{_RESOURCE_KINDS.get(kind, kind)}/{name}",)
 
 
 def _is_group(node: str) -> bool:
@@ -73,7 +75,7 @@ def _is_group(node: str) -> bool:
     return node.endswith(":*") or node.startswith("events/")
 
 
-def _without_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[str]]:
+def _expand_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[str]]:
     """Returns a lookup of a node's inputs, with whole views expanded to their features.
 
     Key and time columns are omitted, because every feature needs them.
@@ -93,7 +95,7 @@ def _without_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[s
     return lambda node: frozenset(inputs(node))
 
 
-def _depths(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
+def _assign_layers(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
     """Assigns each node a layer. Nodes of one kind share a layer, except derived features."""
     inputs = defaultdict(list)
     for upstream, downstream in links:
@@ -106,7 +108,7 @@ def _depths(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
             (1 + chain_length(e) for e in inputs[feature] if e.startswith("feature/")), default=0
         )
 
-    kinds = {node: _KINDS.index(node.partition("/")[0]) for node in nodes}
+    kinds = {node: _NODE_KINDS.index(node.partition("/")[0]) for node in nodes}
     max_chain_length = max(
         (chain_length(node) for node, kind in kinds.items() if kind == 1), default=0
     )

@@ -18,13 +18,13 @@ import orjson
 from tondo.app.catalog.resources import Resource
 from tondo.app.discovery.policy.words import SearchQuery, split_words
 from tondo.app.discovery.results import ListedFeature
-from tondo.app.discovery.service.lineage import reads_of
-from tondo.app.discovery.service.rows import UNKNOWN, rows_of
+from tondo.app.discovery.service.lineage import lineage_edges
+from tondo.app.discovery.service.rows import UNKNOWN, feature_listing_rows
 from tondo.app.errors import Unavailable
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView, RequestView
 
-_VERSION = 2
+_SCHEMA_VERSION = 2
 _SCHEMA = """
 CREATE TABLE resources (address TEXT PRIMARY KEY, stamp TEXT) WITHOUT ROWID;
 CREATE TABLE features (
@@ -45,7 +45,7 @@ _TABLES = ("resources", "features", "rows", "words", "reads")
 
 Stamps = Mapping[str, str]
 """Maps each resource address to a version stamp that changes when the resource does."""
-Load = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
+ResourceLoader = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
 """Loads resources by address, along with a library that includes their dependencies."""
 
 
@@ -88,7 +88,7 @@ class FeatureIndex:
         row = self._db.execute("SELECT catalog FROM revision").fetchone()
         return row[0] if row else ""
 
-    def refresh(self, stamps: Stamps, load: Load, revision: str = "") -> int:
+    def refresh(self, stamps: Stamps, load: ResourceLoader, revision: str = "") -> int:
         """Reindexes added, changed and deleted resources, and returns their count."""
         changed = self._update(stamps, load)
         incomplete = self._db.execute("SELECT 1 FROM resources WHERE stamp = '' LIMIT 1").fetchone()
@@ -97,7 +97,7 @@ class FeatureIndex:
             self._db.execute("INSERT INTO revision VALUES (?)", ("" if incomplete else revision,))
         return changed
 
-    def _update(self, stamps: Stamps, load: Load) -> int:
+    def _update(self, stamps: Stamps, load: ResourceLoader) -> int:
         if not self._changed_addresses(stamps):
             return 0
         with self._transaction():
@@ -142,7 +142,7 @@ class FeatureIndex:
         count = f"SELECT count(*) FROM features WHERE {where}"
         return FeaturePage(rows, self._db.execute(count, values).fetchone()[0])
 
-    def known_words(self, length: int) -> list[str]:
+    def spelling_candidates(self, length: int) -> list[str]:
         """Returns the indexed words whose length is within two characters of ``length``."""
         query = "SELECT DISTINCT word FROM words WHERE length(word) BETWEEN ? AND ?"
         return [word for (word,) in self._db.execute(query, (length - 2, length + 2))]
@@ -152,7 +152,7 @@ class FeatureIndex:
         query = "SELECT 1 FROM words WHERE instr(word, ?) LIMIT 1"
         return self._db.execute(query, (word,)).fetchone() is not None
 
-    def values_of(self, filter: str) -> list[str]:
+    def distinct_values(self, filter: str) -> list[str]:
         """Returns the distinct values of a filter field: owner, tag, entity or source."""
         column = "tags" if filter == "tag" else filter
         rows = self._db.execute(f"SELECT DISTINCT {column} FROM features")
@@ -176,7 +176,7 @@ class FeatureIndex:
         """Returns all lineage nodes upstream of a node, sorted."""
         return self._traverse(node, "read", "reader")
 
-    def reads_among(self, nodes: Collection[str]) -> list[tuple[str, str]]:
+    def edges_between(self, nodes: Collection[str]) -> list[tuple[str, str]]:
         """Returns the direct (reader, input) edges between the nodes, sorted."""
         query = """
             SELECT DISTINCT reader, read FROM reads
@@ -205,7 +205,7 @@ class FeatureIndex:
         address, definition = resource.address, resource.definition
         rows: list[ListedFeature] = []
         if isinstance(definition, FeatureView | RequestView):
-            rows = rows_of(library, library.any_view(definition.name))
+            rows = feature_listing_rows(library, library.any_view(definition.name))
         # If a view's types are still unknown, an empty stamp makes the next refresh retry it.
         has_types = all(row["dtype"] != UNKNOWN for row in rows)
         self._db.execute(
@@ -221,7 +221,7 @@ class FeatureIndex:
             self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", blob)
         words = {word for row in rows for word in split_words(*_search_fields(row))}
         self._db.executemany("INSERT INTO words VALUES (?, ?)", [(address, w) for w in words])
-        edges = [(address, *edge) for edge in reads_of(resource)]
+        edges = [(address, *edge) for edge in lineage_edges(resource)]
         self._db.executemany("INSERT INTO reads VALUES (?, ?, ?)", edges)
 
     @contextmanager
@@ -257,16 +257,16 @@ def _open_database(path: Path | None) -> sqlite3.Connection:
         db = sqlite3.connect(path or ":memory:", isolation_level=None, timeout=60)
         db.execute(f"PRAGMA mmap_size = {1 << 30}")
         (version,) = db.execute("PRAGMA user_version").fetchone()
-        if version == _VERSION:
+        if version == _SCHEMA_VERSION:
             return db
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("BEGIN IMMEDIATE")
-        if db.execute("PRAGMA user_version").fetchone() != (_VERSION,):
+        if db.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
             for table in (*_TABLES, "revision"):
                 db.execute(f"DROP TABLE IF EXISTS {table}")
             for statement in _SCHEMA.split(";"):
                 db.execute(statement)
-            db.execute(f"PRAGMA user_version = {_VERSION}")
+            db.execute(f"PRAGMA user_version = {_SCHEMA_VERSION}")
         db.execute("COMMIT")
     except sqlite3.Error as error:
         raise _index_error(error) from error

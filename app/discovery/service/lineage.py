@@ -24,13 +24,13 @@ LineageEdge = tuple[str, str]
 """A lineage edge: (reader, input)."""
 
 
-def reads_of(resource: Resource) -> list[LineageEdge]:
+def lineage_edges(resource: Resource) -> list[LineageEdge]:
     """Returns the lineage edges from a resource, or from its features, to their direct inputs."""
     definition = resource.definition
     if isinstance(definition, FeatureView | RequestView):
         return list(_view_edges(definition))
     if isinstance(definition, FeatureService):
-        return [(f"service/{definition.name}", _member(each)) for each in definition.views]
+        return [(f"service/{definition.name}", _member_node(each)) for each in definition.views]
     if resource.kind == "ModelFamily":
         return [(f"model/{resource.name}", f"service/{resource.spec['service']}")]
     if resource.kind == "Deployment":
@@ -74,7 +74,7 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
                 yield reader, f"column/{source}.{input_name}"
 
 
-def _member(member: ServiceMember) -> str:
+def _member_node(member: ServiceMember) -> str:
     if isinstance(member, str):
         return _feature_node(member)
     return _feature_node(member.view.name if isinstance(member, ViewRole) else member.name)

@@ -17,7 +17,7 @@ UNKNOWN = "?"
 """The placeholder type for a feature whose source table does not exist yet."""
 
 
-def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
+def feature_listing_rows(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
     """Returns one listing row per feature in a view, in definition order."""
     feature_view, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
     return [
@@ -30,7 +30,7 @@ def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFea
             "source": feature_view.source.name if feature_view else REQUEST,
             "owner": view.owner,
             "expression": format_feature(feature),
-            "columns": columns_of(view, feature),
+            "columns": feature_input_columns(view, feature),
             "window": feature.window if isinstance(feature, Aggregation) else None,
             "hop": _hop(feature_view, feature) if feature_view else None,
             "ttl": feature_view.ttl if feature_view else None,
@@ -42,14 +42,20 @@ def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFea
     ]
 
 
-def columns_of(view: FeatureView | RequestView, feature: Aggregation | Expr) -> list[str]:
+def feature_input_columns(
+    view: FeatureView | RequestView, feature: Aggregation | Expr
+) -> list[str]:
     """Returns the columns or request fields that a feature reads, directly or indirectly."""
     if isinstance(feature, Aggregation):
         return list(feature.columns())
     if isinstance(view, RequestView):
         return list(feature.names())
     dependencies = (name.removeprefix("@") for name in feature.names() if name.startswith("@"))
-    columns = (column for name in dependencies for column in columns_of(view, view.features[name]))
+    columns = (
+        column
+        for name in dependencies
+        for column in feature_input_columns(view, view.features[name])
+    )
     return list(dict.fromkeys(columns))
 
 

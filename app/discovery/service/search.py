@@ -54,7 +54,7 @@ def applied_features(platform: Platform) -> Iterator[Discovery]:
         yield Discovery(
             index,
             library=lambda addresses: load(addresses)[1],
-            deployed=lambda names: [_deployment(catalog, name) for name in names],
+            deployed=lambda names: [_describe_deployment(catalog, name) for name in names],
         )
 
 
@@ -92,11 +92,12 @@ def search_index(
         return result
     if (
         text
-        and (suggestion := correct_spelling(search, index.holds, index.known_words)) is not None
+        and (suggestion := correct_spelling(search, index.holds, index.spelling_candidates))
+        is not None
     ):
         return {**result, "meant": suggestion.text}
     for name, value in filters.chosen().items():
-        if name != "deprecated" and value not in (values := index.values_of(name)):
+        if name != "deprecated" and value not in (values := index.distinct_values(name)):
             hint = did_you_mean(value, values, f"{name}s")
             result["remarks"].append(f"No feature has the {name} {value!r}. {hint}")
     return result
@@ -115,7 +116,7 @@ def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Map
     return resources
 
 
-def _deployment(catalog: Catalog, name: str) -> DependentDeployment:
+def _describe_deployment(catalog: Catalog, name: str) -> DependentDeployment:
     stored = catalog.get("Deployment", name)
     serving = progress_of(stored.status).serving
     model = str(stored.resource.spec["family"])

@@ -47,14 +47,14 @@ class CopyTracer:
     def __init__(self, platform: Platform, lineage: Lineage) -> None:
         self._platform, self._lineage = platform, lineage
 
-    def of_set(self, folder: Path) -> CopiedData:
+    def trace_training_set(self, folder: Path) -> CopiedData:
         """Describes the data that a training set copied from source tables."""
         origins = read_origins(folder)
         families = {version.family for version in self._versions.get(folder.name, ())}
         guessed_columns = {} if origins else self._guess_key_columns(folder / SPINE)
-        return self._copy(origins, families, creator_projects(folder), guessed_columns)
+        return self._describe_copy(origins, families, creator_projects(folder), guessed_columns)
 
-    def of_run(self, folder: Path) -> CopiedData:
+    def trace_run(self, folder: Path) -> CopiedData:
         """Describes the label data copied by a run that trained on served features."""
         origins, served = read_origins(folder), folder / SERVED
         if not origins and served.exists():  # written by an earlier release
@@ -65,9 +65,9 @@ class CopyTracer:
                 for table in version.lineage.snapshots
                 if not table.startswith(LOG_PREFIX)
             ]
-        return self._copy(origins, (), (), {})
+        return self._describe_copy(origins, (), (), {})
 
-    def _copy(
+    def _describe_copy(
         self,
         origins: Sequence[Origin],
         families: Iterable[str],

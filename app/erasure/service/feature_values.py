@@ -19,34 +19,36 @@ KeyValues = dict[str, bool]
 If False, only strings are matched, because numbers such as histogram counts would equal the key
 only by coincidence.
 """
-_RETURN_VALUES = ("first", "last", "min", "max", "top_k")
-_STORE_VALUES = (*_RETURN_VALUES, "histogram", "distinct")
+_VALUE_RETURNING_KINDS = ("first", "last", "min", "max", "top_k")
+_VALUE_STORING_KINDS = (*_VALUE_RETURNING_KINDS, "histogram", "distinct")
 
 
 def plan_key_features(lineage: Lineage, plan: ServicePlan) -> KeyValues:
     """Returns the plan's output columns that may contain the key."""
     roles = ((part.role, part.view) for part in plan.views)
-    return _outputs(lineage, roles, [part.view for part in plan.requests])
+    return _output_key_features(lineage, roles, [part.view for part in plan.requests])
 
 
-def in_model(lineage: Lineage, family: str) -> KeyValues:
+def model_key_features(lineage: Lineage, family: str) -> KeyValues:
     """Returns the features that may contain the key in any version of a model family."""
     inventory = lineage.inventory
     views = [use.view for use in inventory.model_uses(family)]
     members = chain(*(each.item.views for each in chain(*inventory.services.values())))
     roles = [(m.role, m.view) for m in members if isinstance(m, ViewRole) and m.view in views]
     roles += [(view.name, view) for view in views]
-    return _outputs(lineage, roles, [each.item for each in chain(*inventory.requests.values())])
+    return _output_key_features(
+        lineage, roles, [each.item for each in chain(*inventory.requests.values())]
+    )
 
 
-def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) -> KeyValues:
-    """Returns the ``in_model`` features, plus those computed from request fields in ``keys``."""
+def input_key_features(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) -> KeyValues:
+    """Extends ``model_key_features`` with features computed from the request fields ``keys``."""
     fields, values = {columns[0] for columns in keys if len(columns) == 1}, KeyValues()
     for view in (each.item for each in chain(*lineage.inventory.requests.values())):
         for name, expr in view.features.items():
             if not fields.isdisjoint(expr.names()):
                 values[f"{view.name}__{name}"] = isinstance(expr, Col)
-    return in_model(lineage, family) | values
+    return model_key_features(lineage, family) | values
 
 
 def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
@@ -57,7 +59,9 @@ def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
 
 def _stored_columns(aggregation: Aggregation) -> list[str]:
     operand, group = aggregation.of, aggregation.group
-    values = operand.names() if operand is not None and aggregation.kind in _STORE_VALUES else ()
+    values = (
+        operand.names() if operand is not None and aggregation.kind in _VALUE_STORING_KINDS else ()
+    )
     return [*values, *([] if group is None else [group])]
 
 
@@ -67,7 +71,7 @@ def _source_key_columns(lineage: Lineage, source: Source) -> KeyValues:
         columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1
     }
     return (
-        _outputs(lineage, ((join.role, join.view) for join in source.joined_views), [])
+        _output_key_features(lineage, ((join.role, join.view) for join in source.joined_views), [])
         | key_columns
     )
 
@@ -76,7 +80,7 @@ def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
     columns, features = _source_key_columns(lineage, view.source), KeyValues()
     for name, aggregation in view.aggregations.items():
         if (
-            aggregation.kind in _RETURN_VALUES
+            aggregation.kind in _VALUE_RETURNING_KINDS
             and isinstance(aggregation.of, Col)
             and aggregation.of.name in columns
         ):
@@ -89,7 +93,7 @@ def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
     return _with_derived(features, view.derived)
 
 
-def _outputs(
+def _output_key_features(
     lineage: Lineage, roles: Iterable[tuple[str, FeatureView]], requests: list[RequestView]
 ) -> KeyValues:
     refs = {

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
-from tondo.app.data.service.origins import Origin, marked_origins
+from tondo.app.data.service.origins import Origin, origins_from_summary
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
@@ -271,7 +271,7 @@ def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:
     lake = platform.lake()
     for name in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         table = lake.describe(name)
-        if origins := marked_origins(table.summary):
+        if origins := origins_from_summary(table.summary):
             types = {field.name: _dtype_of(field.type) for field in table.schema}
             yield name, BatchTable(table.summary.get(TABLE_PROJECT, ""), types, origins)
 

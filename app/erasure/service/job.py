@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from tondo.app.data.service.ingest import typed_value
+from tondo.app.data.service.ingest import parse_typed_value
 from tondo.app.erasure.results import (
     CompletedKeySearch,
     ErasedPlace,
@@ -28,12 +28,12 @@ from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.former_homes import former_homes
 from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
-from tondo.app.erasure.service.places import Place
+from tondo.app.erasure.service.places import LocationResult
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
 from tondo.app.erasure.service.search import MIN_NEEDLE_BYTES, Needles, search
-from tondo.app.erasure.service.sent_projects import sent_files_with_key
-from tondo.app.erasure.service.spared import spared_paths
+from tondo.app.erasure.service.sent_projects import uploaded_files_with_key
+from tondo.app.erasure.service.spared import unrelated_paths
 from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
 from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.entries import FAILED
@@ -74,7 +74,9 @@ def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
     if missing := [column for column in entity.keys if column not in key]:
         hint = f"Add {' '.join(f'--key {column}=…' for column in missing)}."
         raise BadInput(f"the key of {name!r} is missing {', '.join(missing)}", hint)
-    values = [typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)]
+    values = [
+        parse_typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)
+    ]
     return Subject.of(entity, values)
 
 
@@ -107,7 +109,7 @@ def begin(scope: Scope) -> None:
 
     This step runs first so that projects are notified even if the erasure is interrupted.
     """
-    previous, pending = _proofs(scope)
+    previous, pending = _load_proofs(scope)
     if previous is None or previous["state"] != "done":
         write_proof(scope.platform.home.erasures, pending)
         notify_projects(scope, pending["erasure"])
@@ -129,7 +131,7 @@ def clean(
     must replace them to clear the entity from memory. After a failure, call this function again to
     resume.
     """
-    previous, pending = _proofs(scope)
+    previous, pending = _load_proofs(scope)
     entry = PLATFORM, pending["erasure"], "erase", scope.subject.entity.name
     with audit_attempt(scope.platform, *entry, is_sensitive=True) as attempt:
         header: ErasureHeader = pending
@@ -153,7 +155,7 @@ def _erase_and_verify(
         first_pass += [result for result in _run_cleaning_pass(scope, advance)[0] if result.rows]
     second_pass, survey = _run_cleaning_pass(scope, advance)
     undecided = survey.undecided
-    uploaded_files = list(sent_files_with_key(scope))
+    uploaded_files = list(uploaded_files_with_key(scope))
     search_summary, leftovers = _search_home(scope, advance, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     leftovers = [
@@ -165,7 +167,7 @@ def _erase_and_verify(
         *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided)),
         *survey.unread,
-        *places.joined_values(initial_survey),
+        *places.joined_value_warnings(initial_survey),
         *packages_with_key(scope),
         *(
             f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
@@ -189,12 +191,12 @@ def _erase_and_verify(
         "undecided": sorted(undecided),
         "related": scope.related(),
         "outside": list(_OUT_OF_SCOPE),
-        "remains": [*places.remains(scope), *erased_copies],
+        "remains": [*places.describe_retained_data(scope), *erased_copies],
         "materializeAgain": places.views_to_materialize(first_pass),
     }
 
 
-def _serialize_result(result: Place) -> ErasedPlace:
+def _serialize_result(result: LocationResult) -> ErasedPlace:
     return {
         "kind": result.kind,
         "name": result.name,
@@ -206,29 +208,31 @@ def _serialize_result(result: Place) -> ErasedPlace:
     }
 
 
-def _run_cleaning_pass(scope: Scope, advance: ProgressCallback) -> tuple[list[Place], Survey]:
+def _run_cleaning_pass(
+    scope: Scope, advance: ProgressCallback
+) -> tuple[list[LocationResult], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
     Tables and logs come last, because derived data is found through them. An interrupted run
     therefore leaves everything that the next one needs.
     """
-    steps: list[tuple[str, Callable[[Survey], Iterator[Place]]]] = [
+    steps: list[tuple[str, Callable[[Survey], Iterator[LocationResult]]]] = [
         ("prediction spool", places.spool),
-        ("training sets", places.training_sets),
-        ("training runs", places.runs),
-        ("training steps", places.steps),
-        ("statistics", places.statistics),
-        ("online store", places.online),
-        ("outage snapshots", places.outage),
-        ("shared cache", places.shared_cache),
-        ("exchange", places.exchange_files),
-        ("checkpoints", places.checkpoints),
-        ("copy of the home", places.standby),
-        ("lake tables", places.tables),
-        ("event logs", places.logs),
+        ("training sets", places.erase_from_training_sets),
+        ("training runs", places.erase_from_runs),
+        ("training steps", places.remove_step_outputs),
+        ("statistics", places.remove_statistics),
+        ("online store", places.erase_from_online_store),
+        ("outage snapshots", places.erase_from_outage_snapshots),
+        ("shared cache", places.clear_shared_cache),
+        ("exchange", places.remove_exchange_files),
+        ("checkpoints", places.erase_from_checkpoints),
+        ("copy of the home", places.refresh_standby),
+        ("lake tables", places.erase_from_tables),
+        ("event logs", places.erase_from_event_logs),
     ]
     advance("looking", 0, len(steps) + 1)
-    survey, results = survey_scope(scope), list[Place]()
+    survey, results = survey_scope(scope), list[LocationResult]()
     for number, (title, step) in enumerate(steps, 1):
         advance(title, number, len(steps) + 1)
         results += step(survey)
@@ -260,7 +264,7 @@ def _search_home(
             "match by chance"
         )
         return {"done": False, "why": reason}, []
-    root, excluded = scope.platform.home.root, {*spared_paths(scope), *reported_paths}
+    root, excluded = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
     result = search(root, needles, partial(advance, "search"), excluded)
     if (result.found or result.unsure) and (longer := longer_keys(scope)):
         result = search(root, replace(needles, longer=longer), partial(advance, "search"), excluded)
@@ -285,7 +289,7 @@ def _search_home(
     }, leftovers
 
 
-def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
+def _load_proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and the proof to work on (resumed or new)."""
     folder = scope.platform.home.erasures
     hashed_key = key_hash(folder, scope.subject)

@@ -78,7 +78,7 @@ class Lineage:
         self._same = {EntityId(entity.name, self.project): entity.keys}
         self.linked = set[EntityId]()
         """Other entities that share a lookup column with this entity."""
-        self._link(readers)
+        self._find_linked_entities(readers)
         self._parts = self._find_parts(readers)
         self._tables: dict[str, KeyVerdict] = {}
         self._names: dict[str, dict[Columns, bool]] = {}
@@ -145,7 +145,7 @@ class Lineage:
         ``copied`` classifies the columns that the location copied from tables.
         """
         ownership = self._classify_columns(uses, projects, types or {}, copied or {})
-        return self._verdict(place, projects, ownership)
+        return self._build_verdict(place, projects, ownership)
 
     def decide_compiled(
         self,
@@ -185,7 +185,7 @@ class Lineage:
         use_default = not projects and self.inventory.only_project is not None
         return frozenset({self.project}) if use_default else projects
 
-    def _verdict(
+    def _build_verdict(
         self, location: str, projects: frozenset[str], ownership: KeyOwnership
     ) -> KeyVerdict:
         choice = self._choices.get(location)
@@ -203,7 +203,7 @@ class Lineage:
         """Checks whether a match in a column of this type may also involve other entities."""
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
-    def _link(self, readers: Sequence[Sequence[ViewUse]]) -> None:
+    def _find_linked_entities(self, readers: Sequence[Sequence[ViewUse]]) -> None:
         """Finds the entities that share a lookup column with this entity, and detects aliases.
 
         Such an entity is an alias if it is in the same project and either was deleted (implying a
@@ -266,7 +266,7 @@ class Lineage:
             ownership = from_sources | {
                 each: None for each in possible if not from_sources.get(each)
             }
-        return self._verdict(table, projects | self._projects_of(batch), ownership)
+        return self._build_verdict(table, projects | self._projects_of(batch), ownership)
 
     def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
         """Classifies a batch table's columns. They are undecided where its origins disagree."""
@@ -311,13 +311,15 @@ class Lineage:
     ) -> bool | None:
         """Checks whether columns contain the entity's keys. Returns None if ambiguous."""
         entity_uses = [use for use in uses if columns in self._columns_of(use)]
-        other_uses = [use for use in uses if self._is_rival(use, columns)]
+        other_uses = [use for use in uses if self._uses_other_entity(use, columns)]
         if entity_uses:
-            was_reassigned = _is_current(other_uses) and not _is_current(entity_uses)
+            was_reassigned = _any_current(other_uses) and not _any_current(entity_uses)
             return None if was_reassigned else True
         if other_uses:
             return (
-                None if any(self._may_be_same(use.entity, columns) for use in other_uses) else False
+                None
+                if any(self._may_be_alias(use.entity, columns) for use in other_uses)
+                else False
             )
         if not projects or not all(self._names.get(p, {}).get(columns) for p in projects):
             return None
@@ -334,20 +336,20 @@ class Lineage:
             return column_types not in other_types
         return None if other_types else True
 
-    def _is_rival(self, use: ViewUse, columns: Columns) -> bool:
+    def _uses_other_entity(self, use: ViewUse, columns: Columns) -> bool:
         """Checks whether ``use`` looks up a different entity by these columns."""
         if use.entity in self._same:
             return False
         foreign = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
-        return self._competes(use.entity, use.columns, columns) or columns in foreign
+        return self._claims_columns(use.entity, use.columns, columns) or columns in foreign
 
-    def _competes(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
+    def _claims_columns(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
         """Checks whether another entity claims ``columns``, other than as a key component."""
         if not set(keys) < set(columns):
             return set(keys) == set(columns)
         return entity.project != self.project or entity not in self._parts.get(keys, {entity})
 
-    def _may_be_same(self, entity: EntityId, columns: Columns) -> bool:
+    def _may_be_alias(self, entity: EntityId, columns: Columns) -> bool:
         """Checks whether another entity in the same project may be an alias of this entity."""
         return entity.project == self.project and (
             entity in self.linked
@@ -360,11 +362,11 @@ class Lineage:
         for version in chain(*self.inventory.entities.values()):
             entity = EntityId(version.item.name, version.project)
             is_other = version.project in projects and entity not in self._same
-            if is_other and self._competes(entity, version.item.keys, columns):
+            if is_other and self._claims_columns(entity, version.item.keys, columns):
                 yield version.item
         for use in self._uses:
             is_other = use.project in projects and use.entity not in self._same
-            if is_other and self._competes(use.entity, use.columns, columns):
+            if is_other and self._claims_columns(use.entity, use.columns, columns):
                 yield use.view.entity
 
     def _view_verdict(self, view: FeatureView) -> KeyVerdict:
@@ -388,5 +390,5 @@ def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
     return product(*([name for name, source in copied if source == each] for each in columns))
 
 
-def _is_current(uses: Iterable[ViewUse]) -> bool:
+def _any_current(uses: Iterable[ViewUse]) -> bool:
     return any(use.is_current for use in uses)

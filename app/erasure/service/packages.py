@@ -18,7 +18,9 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
     platform = scope.platform
     with platform.gallery() as gallery:
         for family in gallery.families():
-            if not feature_values.in_inputs(scope.lineage, family, scope.model(family).erased):
+            if not feature_values.input_key_features(
+                scope.lineage, family, scope.model(family).erased
+            ):
                 continue
             for version in gallery.list(family):
                 try:
@@ -35,7 +37,7 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
 
 
 def _has_key(scope: Scope, family: str, package: Package) -> bool:
-    values = feature_values.in_inputs(scope.lineage, family, scope.model(family).erased)
+    values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
     subject = scope.subject.within(()).with_feature_columns(values)
     if pc.any(subject.rows_of(package.samples())).as_py():
         return True

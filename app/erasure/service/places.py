@@ -18,13 +18,13 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.backup.service.standby import Standby, is_kept
+from tondo.app.backup.service.standby import Standby, is_standby_enabled
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.copies import SERVED
 from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
-from tondo.app.erasure.service.raw_messages import in_stored_messages
+from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.erasure.service.scope import Scope, online_views
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
@@ -43,7 +43,7 @@ from tondo.features.online.store import OnlineStore
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE
 from tondo.features.stream.ids import SPACE as IDS
-from tondo.features.stream.joins import has_ids
+from tondo.features.stream.joins import is_id_space
 from tondo.features.stream.message_letters import RAW, VALUE
 from tondo.features.stream.snapshots import Snapshots
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -56,7 +56,7 @@ _OTHER_CELLS_REMOVED = "cells of others removed, which had the key as a value"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class LocationResult:
     """The result of cleaning one storage location.
 
     ``looked`` counts the files (or similar units) searched, ``rows`` counts the rows removed, and
@@ -73,7 +73,7 @@ class Place:
     projects: tuple[str, ...] = ()
 
 
-def spool(survey: Survey) -> Iterator[Place]:
+def spool(survey: Survey) -> Iterator[LocationResult]:
     """Commits spooled predictions to the lake so that a later step can erase them."""
     folder = survey.platform.home.spool
     if not folder.exists():
@@ -85,12 +85,12 @@ def spool(survey: Survey) -> Iterator[Place]:
     ]
     for path in partial_files:
         path.unlink()
-    yield Place(
+    yield LocationResult(
         "spool", "predictions", "committed to the lake and erased there", len(partial_files), 0
     )
 
 
-def tables(survey: Survey) -> Iterator[Place]:
+def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from all snapshots of lake tables, dead letters and prediction logs."""
     if not survey.platform.has_lake:
         return
@@ -120,13 +120,13 @@ def tables(survey: Survey) -> Iterator[Place]:
             yield erased
 
 
-def online(survey: Survey) -> Iterator[Place]:
+def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from every version of the online views."""
     if views := online_views(survey.platform):
         yield from _erase_cells(survey, "online", survey.platform.online(), views)
 
 
-def outage(survey: Survey) -> Iterator[Place]:
+def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
     """Cleans the outage snapshots, or deletes them if every view may be affected."""
     folder = survey.platform.home.outage
     if not folder.exists():
@@ -137,32 +137,32 @@ def outage(survey: Survey) -> Iterator[Place]:
     else:
         shutil.rmtree(folder)
         how = "removed; the next one is taken within a day"
-        yield Place("outage snapshot", "of feature views", how, 1, 0)
-    survey.platform.share_outage_store()
+        yield LocationResult("outage snapshot", "of feature views", how, 1, 0)
+    survey.platform.upload_outage_snapshots()
 
 
-def exchange_files(survey: Survey) -> Iterator[Place]:
+def remove_exchange_files(survey: Survey) -> Iterator[LocationResult]:
     """Removes exchange files that killed tasks left in shared storage."""
     if survey.platform.settings.storage.url:
         survey.platform.clear_exchange()
-        yield Place("exchange", "between nodes", "removed", 1, 0)
+        yield LocationResult("exchange", "between nodes", "removed", 1, 0)
 
 
-def standby(survey: Survey) -> Iterator[Place]:
+def refresh_standby(survey: Survey) -> Iterator[LocationResult]:
     """Refreshes the standby copy in shared storage from the cleaned home."""
-    if is_kept(survey.platform.settings):
+    if is_standby_enabled(survey.platform.settings):
         Standby(survey.platform).update()
-        yield Place("copy", "of the home, on the storage", "recreated", 1, 0)
+        yield LocationResult("copy", "of the home, on the storage", "recreated", 1, 0)
 
 
-def shared_cache(survey: Survey) -> Iterator[Place]:
+def clear_shared_cache(survey: Survey) -> Iterator[LocationResult]:
     """Clears the replicas' shared cache, since its keys do not identify the entity."""
     cache = survey.platform.shared_cache()
     if cache is not None:
-        yield Place("cache", "shared by replicas", "emptied", cache.clear(), 0)
+        yield LocationResult("cache", "shared by replicas", "emptied", cache.clear(), 0)
 
 
-def checkpoints(survey: Survey) -> Iterator[Place]:
+def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
     """Removes the entity's state and event IDs from stream checkpoints and snapshots."""
     folder = checkpoint_folder(survey.platform)
     ids = frozenset().union(*(events.ids for events in survey.events))
@@ -187,12 +187,12 @@ def checkpoints(survey: Survey) -> Iterator[Place]:
                 events, partition, path, snapshots, keys, ids, cache(joined_ids)
             )
             how = "rewritten without the entity's state and ids"
-            yield Place("checkpoint", name, how, 1, cells, projects=owners)
+            yield LocationResult("checkpoint", name, how, 1, cells, projects=owners)
             how = "rewritten like the checkpoint"
-            yield Place("snapshots", name, how, 1, copies, projects=owners)
+            yield LocationResult("snapshots", name, how, 1, copies, projects=owners)
 
 
-def logs(survey: Survey) -> Iterator[Place]:
+def erase_from_event_logs(survey: Survey) -> Iterator[LocationResult]:
     """Blanks the entity's events in the event logs, preserving offsets. Must run last."""
     for events in survey.events:
         stream, partitions = str(events.source.stream), events.source.partitions
@@ -201,10 +201,10 @@ def logs(survey: Survey) -> Iterator[Place]:
             rows = log.erase(events.offsets)
         owners = _owners(survey.scope.lineage.table(events.source.table))
         how = "events blanked, offsets kept" if rows else _NOTHING_REMOVED
-        yield Place("event log", stream, how, partitions, rows, projects=owners)
+        yield LocationResult("event log", stream, how, partitions, rows, projects=owners)
 
 
-def remains(scope: Scope) -> list[str]:
+def describe_retained_data(scope: Scope) -> list[str]:
     """Describes erased data that servers retain temporarily, and when it expires."""
     platform = scope.platform
     messages = list(platform.online().remains())
@@ -223,14 +223,14 @@ def remains(scope: Scope) -> list[str]:
     return list(dict.fromkeys(messages))
 
 
-def views_to_materialize(results: Sequence[Place]) -> list[str]:
+def views_to_materialize(results: Sequence[LocationResult]) -> list[str]:
     """Returns the views to materialize again because other entities' cells were removed."""
     return sorted(
         {p.name.partition("@")[0] for p in results if p.rows and p.how == _OTHER_CELLS_REMOVED}
     )
 
 
-def joined_values(survey: Survey) -> Iterator[str]:
+def joined_value_warnings(survey: Survey) -> Iterator[str]:
     """Yields a message for each online view where a join may have stored the key as a value."""
     scope = survey.scope
     for view_id in online_views(survey.platform):
@@ -245,17 +245,17 @@ def joined_values(survey: Survey) -> Iterator[str]:
                 )
 
 
-def training_sets(survey: Survey) -> Iterator[Place]:
+def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
     """Cleans training sets, and marks those that lost rows or source events as erased."""
     folder = survey.platform.home.training_sets
     for staging_dir in folder.glob(".making-*"):
         shutil.rmtree(staging_dir)
     scope = survey.scope
     for path, plan, verdict in scope.training_sets():
-        _note_undecided(survey, path, verdict)
+        _record_undecided(survey, path, verdict)
         other_views = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
         is_stale = any(_has_changed(view.source, survey) for view in other_views)
-        origins = scope.copies.of_set(path).origins
+        origins = scope.copies.trace_training_set(path).origins
         is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
         values = feature_values.plan_key_features(scope.lineage, plan)
         subject = scope.subject.within(verdict.erased).with_feature_columns(values)
@@ -267,14 +267,14 @@ def training_sets(survey: Survey) -> Iterator[Place]:
             yield _to_result("training set", path.name, how, erased, verdict)
 
 
-def runs(survey: Survey) -> Iterator[Place]:
+def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from training run files, yielding one result per project."""
     by_project = defaultdict[frozenset[str], list[EraseResult]](list)
     for folder, verdict in survey.scope.runs():
-        _note_undecided(survey, folder, verdict)
+        _record_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
         subject = survey.scope.subject.within(verdict.erased).with_feature_columns(values)
-        origins = survey.scope.copies.of_run(folder).origins
+        origins = survey.scope.copies.trace_run(folder).origins
         for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
             file_subject = subject.with_known_rows(
                 keyless_rows(survey, origins, path) if path.name == SERVED else ()
@@ -288,37 +288,41 @@ def runs(survey: Survey) -> Iterator[Place]:
         yield _to_result("training runs", "data", how, total, KeyVerdict(projects))
 
 
-def steps(survey: Survey) -> Iterator[Place]:
+def remove_step_outputs(survey: Survey) -> Iterator[LocationResult]:
     """Removes cached training step outputs unless they are known to be unrelated."""
     folders = [folder for folder, is_unrelated in survey.scope.step_outputs() if not is_unrelated]
     for folder in folders:
         shutil.rmtree(folder)
     if folders:
         how = "removed; the next run recreates them"
-        yield Place("training steps", "cached outputs", how, len(folders), 0)
+        yield LocationResult("training steps", "cached outputs", how, len(folders), 0)
 
 
-def statistics(survey: Survey) -> Iterator[Place]:
+def remove_statistics(survey: Survey) -> Iterator[LocationResult]:
     """Removes statistics whose extreme or frequent values may come from the entity."""
     folder = survey.platform.home.statistics
-    files = sorted(path for path in folder.glob("*") if survey.scope.counts_entity(path))
+    files = sorted(
+        path for path in folder.glob("*") if survey.scope.statistics_include_entity(path)
+    )
     for path in files:
         path.unlink()
     if files:
-        yield Place("statistics", "of feature views", "removed; compute them again", len(files), 0)
+        yield LocationResult(
+            "statistics", "of feature views", "removed; compute them again", len(files), 0
+        )
 
 
 def _erase_cells(
     survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]
-) -> Iterator[Place]:
+) -> Iterator[LocationResult]:
     for view in views:
         verdict, keys = survey.scope.view(view), survey.keys(view)
-        holders = survey.holders(view)
+        holders = survey.referencing_keys(view)
         if holders or (verdict.erased and keys):
             removed = store.erase(view, keys)
             how = "cells removed from every version" if removed else _NOTHING_REMOVED
             how = _OTHER_CELLS_REMOVED if holders else how
-            yield Place(kind, view, how, 1, removed, projects=_owners(verdict))
+            yield LocationResult(kind, view, how, 1, removed, projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
             if any(each.tail is not None or any(each.heads) for each in cells):
@@ -330,7 +334,7 @@ def _has_changed(source: Source, survey: Survey) -> bool:
     return source.table in survey.changed or any(_has_changed(each, survey) for each in joined)
 
 
-def _note_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
+def _record_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
     subject = survey.scope.subject.within(verdict.undecided)
     if verdict.undecided and any(has_rows_of(path, subject) for path in folder.rglob("*.parquet")):
         survey.undecided.add(folder.name)
@@ -338,7 +342,7 @@ def _note_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
 
 def _erase_from_table(
     lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: KeyVerdict
-) -> Place:
+) -> LocationResult:
     erased = lake.erase(name, columns, matches)
     how = (
         "rewritten in every snapshot, old files removed"
@@ -348,8 +352,12 @@ def _erase_from_table(
     return _to_result("lake table", name, how, erased, verdict)
 
 
-def _to_result(kind: str, name: str, how: str, erased: EraseResult, verdict: KeyVerdict) -> Place:
-    return Place(kind, name, how, erased.looked, erased.rows, erased.bytes, _owners(verdict))
+def _to_result(
+    kind: str, name: str, how: str, erased: EraseResult, verdict: KeyVerdict
+) -> LocationResult:
+    return LocationResult(
+        kind, name, how, erased.looked, erased.rows, erased.bytes, _owners(verdict)
+    )
 
 
 def _owners(verdict: KeyVerdict) -> tuple[str, ...]:
@@ -362,7 +370,7 @@ def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     def matches(rows: pa.Table) -> Any:
         matching = subject.rows_of(rows)
         if VALUE in rows.column_names:
-            matching = pc.or_(matching, in_stored_messages(subject, rows))
+            matching = pc.or_(matching, match_dead_letters(subject, rows))
         for stream in events:
             for partition, offsets in stream.offsets.items():
                 in_partition = pc.equal(rows.column(PARTITION), partition)
@@ -427,7 +435,7 @@ def erase_from_checkpoint(
             # Expired events may belong to the subject and are never read again, so erase them too.
             offset = int.from_bytes(key, "big")
             return offset in offsets or offset < first_offset
-        if has_ids(space):
+        if is_id_space(space):
             return key in (ids if joined_ids is None else joined_ids(space))
         return key in keys(space)
 

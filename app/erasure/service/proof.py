@@ -26,14 +26,14 @@ def key_hash(folder: Path, subject: Subject) -> str:
     return f"scrypt:{hashlib.scrypt(text, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
 
-def proofs(folder: Path) -> Iterator[ErasureRecord]:
+def read_proofs(folder: Path) -> Iterator[ErasureRecord]:
     """Yields all erasure proofs in a folder, oldest first."""
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
 
 
 def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
     """Returns the latest proof for a hashed key, finished or not."""
-    matching = [proof for proof in proofs(folder) if proof["key"] == hashed_key]
+    matching = [proof for proof in read_proofs(folder) if proof["key"] == hashed_key]
     return matching[-1] if matching else None
 
 

@@ -22,15 +22,15 @@ _MAX_ESCAPE_DEPTH = 4
 
 def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
     """Checks whether an event log row is a dead letter that contains the subject's key."""
-    return MESSAGE in row and _mentions(subject, {**row, **raw_bytes(row[MESSAGE])})
+    return MESSAGE in row and _contains_key(subject, {**row, **raw_bytes(row[MESSAGE])})
 
 
-def in_stored_messages(subject: Subject, letters: pa.Table) -> pa.Array:
+def match_dead_letters(subject: Subject, letters: pa.Table) -> pa.Array:
     """Returns a mask of the dead letters whose raw message contains the subject's key."""
-    return pa.array([_mentions(subject, row) for row in letters.to_pylist()], pa.bool_())
+    return pa.array([_contains_key(subject, row) for row in letters.to_pylist()], pa.bool_())
 
 
-def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
+def _contains_key(subject: Subject, letter: Mapping[str, Any]) -> bool:
     # A numeric key could match any amount, so search only dead letters whose key is unknown.
     is_numeric = all(str(part).lstrip("-").isdecimal() for part in subject.values)
     has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
@@ -67,9 +67,12 @@ def _contains(data: bytes, value: Any) -> bool:
     if not _is_binary(data):
         return False
     if isinstance(value, int):  # Avro and Protobuf integer encodings
-        return _varint(value << 1 ^ value >> 63) in data or _varint(value % 2**64) in data
+        return (
+            _encode_varint(value << 1 ^ value >> 63) in data
+            or _encode_varint(value % 2**64) in data
+        )
     encoded = text.encode()
-    return any(_varint(factor * len(encoded)) + encoded in data for factor in (1, 2))
+    return any(_encode_varint(factor * len(encoded)) + encoded in data for factor in (1, 2))
 
 
 def _is_binary(data: bytes) -> bool:
@@ -77,5 +80,9 @@ def _is_binary(data: bytes) -> bool:
     return not (text.isprintable() or text.startswith('{"'))
 
 
-def _varint(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _varint(number >> 7)
+def _encode_varint(number: int) -> bytes:
+    return (
+        bytes([number])
+        if number < 128
+        else bytes([number & 127 | 128]) + _encode_varint(number >> 7)
+    )

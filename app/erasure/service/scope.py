@@ -73,8 +73,11 @@ class Scope:
     @cached_property
     def _affected_folders(self) -> list[tuple[Path, CopiedData, KeyVerdict]]:
         """The training sets and runs that may contain the entity's keys or rows."""
-        sets = [(path, self.copies.of_set(path), each) for path, _, each in self.training_sets()]
-        runs = [(path, self.copies.of_run(path), each) for path, each in self.runs()]
+        sets = [
+            (path, self.copies.trace_training_set(path), each)
+            for path, _, each in self.training_sets()
+        ]
+        runs = [(path, self.copies.trace_run(path), each) for path, each in self.runs()]
         return [(path, copy, v) for path, copy, v in (*sets, *runs) if v.erased or copy.origins]
 
     @cached_property
@@ -144,14 +147,14 @@ class Scope:
 
     def model_key_values(self, *families: str) -> KeyValues:
         """Returns the model families' feature columns that may contain the key."""
-        columns = (feature_values.in_model(self.lineage, family) for family in families)
+        columns = (feature_values.model_key_features(self.lineage, family) for family in families)
         return {name: is_number for each in columns for name, is_number in each.items()}
 
     def log_key_values(self, table: str) -> KeyValues:
         """Returns the feature columns of a prediction log that may contain the key."""
         return self.model_key_values(*self._models_of(table))
 
-    def is_spared(self, verdict: KeyVerdict) -> bool:
+    def is_unrelated(self, verdict: KeyVerdict) -> bool:
         """Checks whether a location is known to belong to another project or entity."""
         in_other_project = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
         return not verdict.erased and (in_other_project or bool(verdict.foreign))
@@ -196,7 +199,7 @@ class Scope:
         if key not in self._predictions:
             inventory, lineage = self.inventory, self.lineage
             projects = inventory.model_projects(family)
-            if plans := self._plans(family, version):
+            if plans := self._load_plans(family, version):
                 uses = [use for plan in plans for use in inventory.plan_uses(plan)]
                 projects = projects or inventory.plan_projects(plans[0])
                 self._predictions[key] = lineage.decide_compiled(table, uses, projects)
@@ -214,7 +217,7 @@ class Scope:
                 plan: ServicePlan = from_data(load_training_set(folder).plan)
             except DamagedData as error:
                 raise DamagedData(error.what, f"Remove {folder}, then erase again.") from error
-            uses, copy = self.inventory.plan_uses(plan), self.copies.of_set(folder)
+            uses, copy = self.inventory.plan_uses(plan), self.copies.trace_training_set(folder)
             projects = copy.projects or self.inventory.plan_projects(plan)
             verdict = self.lineage.decide_compiled(folder.name, uses, projects, copy.answers)
             yield folder, plan, verdict
@@ -223,7 +226,7 @@ class Scope:
         """Yields the folder and verdict of each training run."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
-            uses, copied = self.inventory.model_uses(family), self.copies.of_run(folder).answers
+            uses, copied = self.inventory.model_uses(family), self.copies.trace_run(folder).answers
             yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
 
     def model(self, family: str) -> KeyVerdict:
@@ -239,7 +242,7 @@ class Scope:
             family = family_of_output(folder)
             yield (
                 folder,
-                family not in self._copied_by_family and self.is_spared(self.model(family)),
+                family not in self._copied_by_family and self.is_unrelated(self.model(family)),
             )
 
     def view(self, view_id: str) -> KeyVerdict:
@@ -259,7 +262,7 @@ class Scope:
         versions = self.inventory.view_versions(view_id)
         return not versions or any(self.lineage.reads_entity(v.item.source) for v in versions)
 
-    def counts_entity(self, statistics: Path) -> bool:
+    def statistics_include_entity(self, statistics: Path) -> bool:
         """Checks whether a view statistics or drift file may include the entity's data."""
         if statistics.suffix != ".drift":
             return self.reads_entity(statistics.stem)
@@ -288,7 +291,7 @@ class Scope:
     def _models_of(self, log: str) -> list[str]:
         return self._models_by_log.get(log) or self._models_by_log.get(family_table(log), [])
 
-    def _plans(self, family: str, version: int) -> list[ServicePlan]:
+    def _load_plans(self, family: str, version: int) -> list[ServicePlan]:
         with suppress(DamagedData), self.platform.gallery() as gallery:
             return load_version_plans(self.platform.artifacts(), gallery, (family, version))
         return []

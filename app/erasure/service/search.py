@@ -87,7 +87,7 @@ def search(
         try:
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
-            match = match if match is Match.KEY else max(match, _match(path, matcher, texts))
+            match = match if match is Match.KEY else max(match, _match_file(path, matcher, texts))
             if match is Match.KEY or (match and needles.raw):  # raw keys are length-prefixed
                 matches.append(masked)
             elif match is Match.UNSURE:
@@ -121,21 +121,21 @@ def _encodings(text: str) -> list[bytes]:
     return [plain, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped]
 
 
-def _match(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
+def _match_file(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
     if not path.stat().st_size:
         return Match.NONE
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         magic, raw = data[:4], matcher.match(data)
         if magic == b"PAR1":
             # Compression cuts longer keys into pieces, which can look like the key.
-            return _match_rows(path, matcher, texts) or raw
+            return _match_parquet(path, matcher, texts) or raw
         unpack = _READERS_BY_MAGIC.get(magic) or _READERS_BY_MAGIC.get(magic[:2])
         if unpack is None or raw is Match.KEY:
             return raw
         return max([raw, *map(matcher.match, unpack(path, data))])
 
 
-def _match_rows(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
+def _match_parquet(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
     """Searches the decoded values of a Parquet file, and its column names and metadata."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
         values = {
@@ -165,11 +165,11 @@ def _leaves(array: Any) -> Iterator[Any]:
             yield from _leaves(part)
     elif pa.types.is_dictionary(arrow_type):
         yield from _leaves(array.dictionary)
-    elif any(is_text(arrow_type) for is_text in _TEXTUAL):
+    elif any(is_text(arrow_type) for is_text in _STRING_TYPE_CHECKS):
         yield array
 
 
-_TEXTUAL = (
+_STRING_TYPE_CHECKS = (
     pa.types.is_string,
     pa.types.is_large_string,
     pa.types.is_binary,

@@ -22,7 +22,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.table import WholeFiles
 
 
-def sent_files_with_key(scope: Scope) -> Iterator[Path]:
+def uploaded_files_with_key(scope: Scope) -> Iterator[Path]:
     """Yields uploaded data files that contain the entity's rows, skipping unrelated projects."""
     verdicts = map(scope.lineage.table, scope.lineage.tables)
     columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))

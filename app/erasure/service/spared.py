@@ -12,18 +12,24 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts
 
 
-def spared_paths(scope: Scope) -> set[Path]:
+def unrelated_paths(scope: Scope) -> set[Path]:
     """Returns the files and folders to exclude from the final key search."""
-    return {*_tables(scope), *_streams(scope), *_views(scope), *_training(scope), *_models(scope)}
+    return {
+        *_table_paths(scope),
+        *_stream_paths(scope),
+        *_view_paths(scope),
+        *_training_paths(scope),
+        *_model_paths(scope),
+    }
 
 
-def _tables(scope: Scope) -> Iterator[Path]:
+def _table_paths(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
     for name in scope.platform.tables():
         is_log = name.startswith(LOG_PREFIX)
-        if scope.is_spared(scope.log(name) if is_log else scope.lineage.table(name)):
+        if scope.is_unrelated(scope.log(name) if is_log else scope.lineage.table(name)):
             yield from _table_folders(home, name)
-    yield from (log for log in home.spool.glob("*/") if scope.is_spared(scope.log(log.name)))
+    yield from (log for log in home.spool.glob("*/") if scope.is_unrelated(scope.log(log.name)))
 
 
 def _table_folders(home: Home, table: str) -> tuple[Path, Path]:
@@ -32,14 +38,14 @@ def _table_folders(home: Home, table: str) -> tuple[Path, Path]:
     return home.lake / namespace / name, home.lake / f"{namespace}.db" / name
 
 
-def _streams(scope: Scope) -> Iterator[Path]:
+def _stream_paths(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
     for source, verdict in scope.streams():
-        if scope.is_spared(verdict):
+        if scope.is_unrelated(verdict):
             yield from (top / str(source.stream) for top in (home.log, home.stream, home.snapshots))
 
 
-def _views(scope: Scope) -> Iterator[Path]:
+def _view_paths(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
     outage = scope.platform.outage_store() if home.outage.exists() else None
     views = {*online_views(scope.platform), *(outage.views() if outage is not None else ())}
@@ -47,27 +53,31 @@ def _views(scope: Scope) -> Iterator[Path]:
         # File names drop dots and may be truncated, so the view name cannot be recovered.
         label = path.name.partition(".")[0]
         owners = [view for view in views if file_label(view) == label]
-        if owners and all(scope.is_spared(scope.view(view)) for view in owners):
+        if owners and all(scope.is_unrelated(scope.view(view)) for view in owners):
             yield path
-    yield from (path for path in home.statistics.glob("*") if not scope.counts_entity(path))
+    yield from (
+        path for path in home.statistics.glob("*") if not scope.statistics_include_entity(path)
+    )
 
 
-def _training(scope: Scope) -> Iterator[Path]:
-    yield from (folder for folder, _, verdict in scope.training_sets() if scope.is_spared(verdict))
-    yield from (folder for folder, verdict in scope.runs() if scope.is_spared(verdict))
+def _training_paths(scope: Scope) -> Iterator[Path]:
+    yield from (
+        folder for folder, _, verdict in scope.training_sets() if scope.is_unrelated(verdict)
+    )
+    yield from (folder for folder, verdict in scope.runs() if scope.is_unrelated(verdict))
     yield from (folder for folder, is_unrelated in scope.step_outputs() if is_unrelated)
 
 
-def _models(scope: Scope) -> Iterator[Path]:
+def _model_paths(scope: Scope) -> Iterator[Path]:
     """Yields the packages of unrelated models and the check results of unrelated services."""
     home, inventory = scope.platform.home, scope.inventory
     artifacts = LocalArtifacts(home.artifacts)
     with scope.platform.gallery() as gallery:
         for family in gallery.families():
-            if scope.is_spared(scope.model(family)):
+            if scope.is_unrelated(scope.model(family)):
                 digests = (version.digest.partition("/")[0] for version in gallery.list(family))
                 yield from map(artifacts.place, digests)
     for name, versions in inventory.services.items():
         projects = frozenset(each.project for each in versions)
-        if scope.is_spared(scope.lineage.decide(name, inventory.service_uses(name), projects)):
+        if scope.is_unrelated(scope.lineage.decide(name, inventory.service_uses(name), projects)):
             yield home.checks / f"{name}.json"

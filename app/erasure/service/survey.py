@@ -91,21 +91,21 @@ class Survey:
             for view in versions or chain(*inventory.views.values()):
                 for columns in self.scope.lineage.keys_in(view.item):
                     keys.update(self._keys_of(view.item.entity, columns))
-            self._keys[view_id] = frozenset(keys) | self.holders(view_id)
+            self._keys[view_id] = frozenset(keys) | self.referencing_keys(view_id)
         return self._keys[view_id]
 
-    def holders(self, view_id: str) -> frozenset[bytes]:
+    def referencing_keys(self, view_id: str) -> frozenset[bytes]:
         """Returns the keys of other entities whose cells in a view may contain the erased key."""
         versions = self.scope.inventory.view_versions(view_id)
-        keys = (key for each in versions for key in self._holders(each.item))
+        keys = (key for each in versions for key in self._referencing_keys(each.item))
         return frozenset(key for key in keys if key is not None)
 
-    def _holders(self, view: FeatureView) -> Iterator[bytes | None]:
+    def _referencing_keys(self, view: FeatureView) -> Iterator[bytes | None]:
         columns = cell_key_columns(self.scope.lineage, view) - view.source.joined.keys()
         subject = self.scope.subject.within(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
             if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
-                yield _key_in(view.entity, row)
+                yield _encode_row_key(view.entity, row)
 
     def _keys_of(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
         """Yields the encoded keys of ``entity`` whose ``columns`` match the subject's key."""
@@ -114,7 +114,7 @@ class Survey:
         if values is not None:
             key_values = dict(zip(columns, values, strict=True))
             for row in ({},) if len(columns) == len(entity.keys) else chain(*self.rows.values()):
-                if (key := _key_in(entity, {**row, **key_values})) is not None:
+                if (key := _encode_row_key(entity, {**row, **key_values})) is not None:
                     yield key
 
 
@@ -124,7 +124,7 @@ def survey_scope(scope: Scope) -> Survey:
     Raises Conflict if a file has been only partially ingested into an event log.
     """
     undecided, unread = set[str](), list[str]()
-    events = tuple(_events(scope, undecided, unread))
+    events = tuple(_find_events(scope, undecided, unread))
     tables = [*_lake_rows(scope, undecided), *external_rows(scope, undecided)]
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
@@ -166,9 +166,12 @@ def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.T
         source = versions[-1].item
         if versions[-1].is_current and source.at is not None:
             verdict = scope.lineage.table(source.table)
-            for rows in _read(source, scope.subject.within(verdict.erased)):
+            for rows in _scan_external(source, scope.subject.within(verdict.erased)):
                 yield source.table, rows
-            if next(_read(source, scope.subject.within(verdict.undecided)), None) is not None:
+            if (
+                next(_scan_external(source, scope.subject.within(verdict.undecided)), None)
+                is not None
+            ):
                 undecided.add(source.table)
 
 
@@ -189,7 +192,7 @@ def longer_keys(scope: Scope) -> frozenset[str]:
     return frozenset(keys - {key})
 
 
-def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
+def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
     if not subject.columns:
         return
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
@@ -229,13 +232,13 @@ def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
     return list(pa.table(arrays, names=names).to_pylist())
 
 
-def _key_in(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
+def _encode_row_key(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
     values = [row.get(name) for name in entity.keys]
-    fits = (_fits(value, dtype) for value, dtype in zip(values, entity.types, strict=True))
+    fits = (_matches_type(value, dtype) for value, dtype in zip(values, entity.types, strict=True))
     return key_bytes(values) if all(fits) else None
 
 
-def _fits(value: Any, dtype: DType) -> bool:
+def _matches_type(value: Any, dtype: DType) -> bool:
     arrow_type = pa.int64() if dtype == "time" else to_arrow(dtype)
     try:
         return bool(pa.scalar(value, arrow_type).is_valid)
@@ -243,7 +246,7 @@ def _fits(value: Any, dtype: DType) -> bool:
         return False
 
 
-def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
+def _find_events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
     """Yields the subject's events per stream, including streams that may only hold its state."""
     platform, lineage = scope.platform, scope.lineage
     for source, verdict in scope.streams():
@@ -262,17 +265,17 @@ def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[Su
             unread.append(f"{error.what}: delete that log and {folder}, then erase again")
             continue
         with closing(log):
-            events = _events_in(log, source, scope.subject.within(verdict.erased))
+            events = _scan_log(log, source, scope.subject.within(verdict.erased))
             undecided_subject = scope.subject.within(verdict.undecided)
             if lineage.has_column(source.table, undecided_subject.columns):
                 undecided.update(
-                    source.table for _ in _events_in(log, source, undecided_subject).rows
+                    source.table for _ in _scan_log(log, source, undecided_subject).rows
                 )
         if reads_entity or events.rows:
             yield events
 
 
-def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
+def _scan_log(log: Any, source: Source, subject: Subject) -> SubjectEvents:
     offsets: dict[int, frozenset[int]] = {}
     first_offsets: dict[int, int] = {}
     rows: list[Mapping[str, Any]] = []
@@ -288,10 +291,12 @@ def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
             offset = batch[-1].offset + 1
         offsets[partition] = frozenset(event.offset for event in events)
         rows += [event.row for event in events]
-    return SubjectEvents(source, offsets, _digests(source, rows), tuple(rows), first_offsets)
+    return SubjectEvents(
+        source, offsets, _event_id_digests(source, rows), tuple(rows), first_offsets
+    )
 
 
-def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[bytes]:
+def _event_id_digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[bytes]:
     """Returns the digests of the event IDs, skipping IDs of the wrong type."""
     if not source.id_columns or source.schema is None:
         return frozenset()

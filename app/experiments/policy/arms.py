@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from tondo.app.catalog.deployment_status import Candidate
 from tondo.app.catalog.experiment_status import ExperimentState
 from tondo.app.catalog.specs import ExperimentSpec
-from tondo.app.deployments.policy.rollout import breach
+from tondo.app.deployments.policy.rollout import find_violation
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.arms.split import CURRENT, SHADOW, Split, serving_name
 
@@ -24,7 +24,7 @@ class ServedArms:
     split: Split
 
 
-def labels_of(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
+def arm_labels(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
     """Returns the labels that identify an experiment's arms in the prediction log.
 
     In a shadow experiment, the control is the version that is currently serving.
@@ -32,14 +32,14 @@ def labels_of(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
     return (CURRENT, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
 
 
-def run_of(name: str, state: ExperimentState) -> str:
+def experiment_run_id(name: str, state: ExperimentState) -> str:
     """Returns an id for the experiment's current run, which changes when it restarts."""
     return f"{name}:{state.began}"
 
 
 def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> ServedArms:
     """Returns the versions and traffic split for a running experiment."""
-    labels, run = labels_of(name, spec), run_of(name, state)
+    labels, run = arm_labels(name, spec), experiment_run_id(name, state)
     if spec.shadow:
         arms = ((serving_name(spec.model, SHADOW), SHADOW, state.versions[1]),)
         return ServedArms(arms, Split(spec.model, name, run, shadowed=True))
@@ -54,15 +54,15 @@ def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> Serv
 
 def guardrail_violation(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
     """Describes the first arm that fails significantly more than the control, or returns ""."""
-    control, *treatments = (evidence.get(arm, Tally()) for arm in labels_of(name, spec))
+    control, *treatments = (evidence.get(arm, Tally()) for arm in arm_labels(name, spec))
     for arm, tally in zip(spec.arms[1:], treatments, strict=True):
-        violation = breach(tally, control, spec.abort_if)
+        violation = find_violation(tally, control, spec.abort_if)
         if violation:
             return f"{arm.name} exceeded a guardrail: {violation}"
     return ""
 
 
-def share_of(spec: ExperimentSpec) -> float:
+def reserved_fraction(spec: ExperimentSpec) -> float:
     """Returns the fraction of units that an experiment reserves."""
     return 0.0 if spec.shadow else sum(arm.share for arm in spec.arms)
 
@@ -71,10 +71,10 @@ def find_free_offset(share: float, ranges: Sequence[tuple[float, float]]) -> flo
     """Returns the first offset in a layer where ``share`` fits between the used ``ranges``."""
     start = 0.0
     for begin, end in sorted(ranges):
-        if begin - start >= share - _ROUNDING:
+        if begin - start >= share - _TOLERANCE:
             return start
         start = max(start, end)
-    return start if 1 - start >= share - _ROUNDING else None
+    return start if 1 - start >= share - _TOLERANCE else None
 
 
-_ROUNDING = 1e-9
+_TOLERANCE = 1e-9

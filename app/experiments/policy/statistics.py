@@ -24,9 +24,9 @@ Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 SAMPLE_RATIO_ALPHA = 0.0001
 """Significance level of the sample ratio mismatch test, set low to allow for daily checks."""
-_PRECISION = 1e-12
+_MIN_RELATIVE_ERROR = 1e-12
 """The minimum standard error relative to the mean. Anything smaller is rounding noise."""
-_ROUNDS = 30
+_ITERATIONS = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,13 +53,13 @@ class Effect:
         return self.difference - margin, self.difference + margin
 
 
-def mixture_for(units: int, alpha: float) -> float:
+def optimal_mixture(units: int, alpha: float) -> float:
     """Returns the mixture variance that gives the narrowest intervals at this sample size.
 
     With ``x = units · mixture``, the width has its minimum where ``x = ln((1 + x) / α²)``.
     """
     x = 1.0
-    for _ in range(_ROUNDS):
+    for _ in range(_ITERATIONS):
         x = math.log1p(x) - 2 * math.log(alpha)
     return x / units
 
@@ -83,7 +83,7 @@ def half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
     return np.asarray(np.sqrt(np.log(scale / alpha**2) / (1 - 1 / scale)))
 
 
-def shared_alpha(p_values: Sequence[float], alpha: float) -> float:
+def fdr_threshold(p_values: Sequence[float], alpha: float) -> float:
     """Returns the per-test significance level that limits the false discovery rate to ``alpha``.
 
     Uses the Benjamini-Hochberg procedure (1995). Intervals at this level also control the false
@@ -119,7 +119,7 @@ def unit_means(unit: Ints, values: Floats) -> tuple[Ints, Floats]:
     return units, np.bincount(index, values[is_valid]) / np.bincount(index)
 
 
-def mean_of(values: Floats, weights: Floats | None = None) -> tuple[float, float]:
+def mean_and_error(values: Floats, weights: Floats | None = None) -> tuple[float, float]:
     """Returns the mean and its standard error. Requires at least two values.
 
     If the traffic split changed, pass each unit's inverse assignment probability as ``weights``
@@ -130,15 +130,15 @@ def mean_of(values: Floats, weights: Floats | None = None) -> tuple[float, float
     total, count = float(weights.sum()), len(values)
     mean = float(weights @ values) / total
     sum_of_squares = float(np.sum((weights * (values - mean)) ** 2)) * count / (count - 1)
-    return mean, max(float(np.sqrt(sum_of_squares)) / total, _PRECISION * abs(mean))
+    return mean, max(float(np.sqrt(sum_of_squares)) / total, _MIN_RELATIVE_ERROR * abs(mean))
 
 
 def difference(
     control: Floats, treated: Floats, weights: tuple[Floats | None, Floats | None] = (None, None)
 ) -> Effect:
     """Compares the means of two arms."""
-    mean, error = mean_of(control, weights[0])
-    treated_mean, treated_error = mean_of(treated, weights[1])
+    mean, error = mean_and_error(control, weights[0])
+    treated_mean, treated_error = mean_and_error(treated, weights[1])
     units = len(control) + len(treated)
     return Effect(mean, treated_mean - mean, float(np.hypot(error, treated_error)), units)
 
@@ -150,7 +150,9 @@ def paired_difference(control: Floats, treated: Floats) -> Effect:
     """
     deltas = treated - control
     mean, error = float(np.mean(control)), float(np.std(deltas, ddof=1) / np.sqrt(len(deltas)))
-    return Effect(mean, float(np.mean(deltas)), max(error, _PRECISION * abs(mean)), len(deltas))
+    return Effect(
+        mean, float(np.mean(deltas)), max(error, _MIN_RELATIVE_ERROR * abs(mean)), len(deltas)
+    )
 
 
 def apply_cuped(

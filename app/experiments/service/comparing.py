@@ -13,9 +13,9 @@ from tondo.app.experiments.policy.statistics import (
     Ints,
     apply_cuped,
     difference,
-    mixture_for,
+    fdr_threshold,
+    optimal_mixture,
     paired_difference,
-    shared_alpha,
 )
 from tondo.app.experiments.results import ArmComparison, ArmVerdict
 from tondo.app.experiments.service.measures import UnitValues
@@ -107,14 +107,17 @@ class ArmPair:
 
 def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
     """Compares all pairs together, controlling the false discovery rate."""
-    mixture = mixture_for(spec.units, spec.alpha)
-    effects = [_effect_of(pair, spec.shadow) for pair in pairs]
+    mixture = optimal_mixture(spec.units, spec.alpha)
+    effects = [_estimate_effect(pair, spec.shadow) for pair in pairs]
     p_values = [effect.p_value(mixture) for effect in effects if effect is not None]
-    level = shared_alpha(p_values, spec.alpha)
-    return [_judge(p, effect, mixture, level) for p, effect in zip(pairs, effects, strict=True)]
+    level = fdr_threshold(p_values, spec.alpha)
+    return [
+        _build_comparison(p, effect, mixture, level)
+        for p, effect in zip(pairs, effects, strict=True)
+    ]
 
 
-def _effect_of(pair: ArmPair, paired: bool) -> Effect | None:
+def _estimate_effect(pair: ArmPair, paired: bool) -> Effect | None:
     """Estimates the treatment effect, or returns None if either arm has too few units."""
     control, treated = pair.control, pair.treated
     if paired:
@@ -132,16 +135,16 @@ def _effect_of(pair: ArmPair, paired: bool) -> Effect | None:
     return replace(effect, control=unadjusted.control)
 
 
-def differed_before(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
+def find_imbalanced_pairs(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
     """Yields the pairs that already differed before the experiment (an A/A check)."""
-    mixture = mixture_for(spec.units, AA_TEST_ALPHA)
+    mixture = optimal_mixture(spec.units, AA_TEST_ALPHA)
     for pair in pairs:
         baseline = replace(
             pair,
             control=_pre_experiment_values(pair.control),
             treated=_pre_experiment_values(pair.treated),
         )
-        effect = _effect_of(baseline, paired=False)
+        effect = _estimate_effect(baseline, paired=False)
         if effect is not None and effect.p_value(mixture) < AA_TEST_ALPHA:
             yield pair
 
@@ -158,7 +161,7 @@ def effect_timeline(
     pair: ArmPair, spec: ExperimentSpec, level: float
 ) -> list[tuple[int, float, float, float]]:
     """Returns the effect over time as (timestamp in UTC µs, difference, low, high) tuples."""
-    mixture = mixture_for(spec.units, spec.alpha)
+    mixture = optimal_mixture(spec.units, spec.alpha)
     times = np.concatenate([pair.control.known, pair.treated.known])
     if not len(times):
         return []
@@ -166,14 +169,16 @@ def effect_timeline(
     for timestamp in np.unique(
         np.linspace(times.min(), times.max(), _TIMELINE_POINTS).astype(np.int64)
     ):
-        effect = _effect_of(pair.until(timestamp), spec.shadow)
+        effect = _estimate_effect(pair.until(timestamp), spec.shadow)
         if effect is not None:
             low, high = effect.interval(mixture, level)
             points.append((int(timestamp), effect.difference, low, high))
     return points
 
 
-def _judge(pair: ArmPair, effect: Effect | None, mixture: float, alpha: float) -> Comparison:
+def _build_comparison(
+    pair: ArmPair, effect: Effect | None, mixture: float, alpha: float
+) -> Comparison:
     comparison = Comparison(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
     if effect is None:
         return comparison

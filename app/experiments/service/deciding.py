@@ -12,11 +12,11 @@ from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.experiments.policy.statistics import Floats, mean_of
+from tondo.app.experiments.policy.statistics import Floats, mean_and_error
 from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment
 from tondo.app.experiments.service.comparing import MIN_UNITS
-from tondo.app.experiments.service.report import measure_arms, units_by_arm, why_broken
-from tondo.app.experiments.service.study import study_of
+from tondo.app.experiments.service.report import find_assignment_problem, measure_arms, units_by_arm
+from tondo.app.experiments.service.study import load_study
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -27,7 +27,7 @@ from tondo.features.values.naming import did_you_mean
 _COMMAND = "tondo experiment"
 MIN_ARM_SHARE = 0.05
 """The minimum fraction of units per arm, so that misleading early results can be corrected."""
-_DRAWS = 10_000
+_NUM_SAMPLES = 10_000
 
 
 def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExperiment:
@@ -92,13 +92,13 @@ def adapt(platform: Platform, name: str) -> AdaptedExperiment:
 
     Does nothing until every arm has enough units. Raises Conflict if the assignment is invalid.
     """
-    result = _adapt(platform, name)
+    result = _reallocate_traffic(platform, name)
     clear_record(platform.home, "experiment", platform.called("Experiment", name))
     return result
 
 
-def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
-    study = study_of(platform, name, None)
+def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
+    study = load_study(platform, name, None)
     arms, shares = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
     unchanged: AdaptedExperiment = {
         "experiment": name,
@@ -111,14 +111,14 @@ def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
         if entry_point.is_background:  # do not alert just because there is no traffic yet
             return unchanged
         raise
-    problem = why_broken(study, exposures, units_by_arm(study, exposures))
+    problem = find_assignment_problem(study, exposures, units_by_arm(study, exposures))
     if problem:
         raise Conflict(problem, f"Run: tondo experiment report {name}")
     metric = study.spec.metrics[0]
     values = measure_arms(platform, study, exposures, metric)
     if min(len(each.unit) for each in values) < MIN_UNITS:
         return unchanged
-    means, errors = np.array([mean_of(each.value, each.weight) for each in values]).T
+    means, errors = np.array([mean_and_error(each.value, each.weight) for each in values]).T
     best = best_probabilities(means if metric.better == "higher" else -means, errors)
     new_shares = (adapted_shares(best) * sum(shares)).tolist()
     probabilities = dict(zip(arms, best.tolist(), strict=True))
@@ -140,8 +140,8 @@ def best_probabilities(means: Floats, errors: Floats) -> Floats:
 
     The means are drawn from normal distributions, a good approximation after a few hundred units.
     """
-    draws = np.random.default_rng(0).normal(means, errors, (_DRAWS, len(means)))
-    return np.bincount(draws.argmax(axis=1), minlength=len(means)) / _DRAWS
+    draws = np.random.default_rng(0).normal(means, errors, (_NUM_SAMPLES, len(means)))
+    return np.bincount(draws.argmax(axis=1), minlength=len(means)) / _NUM_SAMPLES
 
 
 def adapted_shares(best: Floats) -> Floats:

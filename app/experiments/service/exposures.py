@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.service.served_log import request_ids, spine_of
+from tondo.app.data.service.served_log import request_ids, spine_from_log
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Ints
 from tondo.features.definitions.plan import ServicePlan
@@ -56,7 +56,7 @@ def exposures(
     may_change: bool = False,
 ) -> Exposures:
     """Builds exposures from the log rows that have a unit. ``arms`` must list every logged arm."""
-    keys = [unit_keys(spine_of(log, plan), types) for log in logs]
+    keys = [unit_keys(spine_from_log(log, plan), types) for log in logs]
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
     encoded_keys = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
     unit = np.asarray(encoded_keys.indices, dtype=np.int64)
@@ -90,7 +90,7 @@ def _concat_ints(columns: Sequence[pa.ChunkedArray]) -> Ints:
     return np.concatenate([np.asarray(column, dtype=np.int64) for column in columns])
 
 
-def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
+def paired_shadow_rows(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
     """Returns the rows that both the current version and the shadow scored.
 
     A shadow scores only the first rows of a large request. Request-level values such as latency are
@@ -109,10 +109,10 @@ def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
     )
     arms = [pc.or_(*each) for each in zip(current, shadow, strict=True)]
     rows = [log.filter(pc.and_(*masks)) for log, *masks in zip(logs, in_both, arms, strict=True)]
-    return [_without_totals(log, truncated_requests) for log in rows if log.num_rows]
+    return [_clear_request_metrics(log, truncated_requests) for log in rows if log.num_rows]
 
 
-def _without_totals(log: pa.Table, requests: pa.Array) -> pa.Table:
+def _clear_request_metrics(log: pa.Table, requests: pa.Array) -> pa.Table:
     """Returns the log with latency and degradation set to null for these requests."""
     mask = pc.is_in(log.column("request_id"), requests)
     for name in ("latency_us", "degradation"):

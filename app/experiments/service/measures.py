@@ -21,8 +21,8 @@ from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 
 LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
-    "latency_ms": lambda answers: _numbers(answers, "latency_us") / 1_000,
-    "degraded": lambda answers: np.sign(_numbers(answers, "degradation")),
+    "latency_ms": lambda answers: _float_column(answers, "latency_us") / 1_000,
+    "degraded": lambda answers: np.sign(_float_column(answers, "degradation")),
 }
 """Metrics read from the prediction log: latency in ms, and whether a response was degraded."""
 
@@ -52,7 +52,7 @@ class UnitValues:
         return UnitValues(self.unit[index], self.value[index], self.known[index], before, weight)
 
 
-def formula_of(metric: MetricSpec, kind: str) -> str:
+def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
     """Resolves a model metric's name. Raises BadInput if this output kind does not support it."""
     names = [name for name in MODEL_METRICS if name in MEASURES[kind]]
     name = names[0] if names and metric.name == QUALITY else metric.name
@@ -81,7 +81,7 @@ def model_metric_values(
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
     for answer, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
-        formula = MEASURES[answer.kind][formula_of(metric, answer.kind)]
+        formula = MEASURES[answer.kind][resolve_metric_name(metric, answer.kind)]
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
         unit, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
         parts = np.split(rows, starts[1:]) if len(unit) else []
@@ -96,18 +96,18 @@ def table_metric_values(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
 ) -> UnitValues:
     """Computes each unit's metric from a lake table, before and after its first exposure."""
-    unit, timestamps, values = _events(exposures, metric, lake, types)
+    unit, timestamps, values = _read_events(exposures, metric, lake, types)
     window_ends = exposures.since + metric.within
     complete = np.flatnonzero(window_ends <= now)
     age = timestamps - exposures.since[unit]
     value, before = (
-        _per_unit(metric, unit[rows], values[rows], len(window_ends))[complete]
+        _aggregate_per_unit(metric, unit[rows], values[rows], len(window_ends))[complete]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
     )
     return UnitValues(complete, value, window_ends[complete], before).take(~np.isnan(value))
 
 
-def _events(
+def _read_events(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str]
 ) -> tuple[Ints, Ints, Floats]:
     """Returns the unit index, timestamp and value of each metric event for exposed units."""
@@ -128,7 +128,7 @@ def _events(
     return np.asarray(unit, dtype=np.int64), timestamps, values
 
 
-def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, unit_count: int) -> Floats:
+def _aggregate_per_unit(metric: MetricSpec, unit: Ints, values: Floats, unit_count: int) -> Floats:
     is_valid = ~np.isnan(values)
     unit, values = unit[is_valid], values[is_valid]
     row_counts = np.bincount(unit, minlength=unit_count).astype(np.float64)
@@ -148,5 +148,5 @@ def _in_complete_window(
     return (exposures.at < since + metric.within) & (since + metric.outcome_delay <= now)
 
 
-def _numbers(exposures: Exposures, column: str) -> Floats:
+def _float_column(exposures: Exposures, column: str) -> Floats:
     return np.asarray(exposures.column(column), dtype=np.float64)

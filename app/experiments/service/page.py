@@ -32,14 +32,14 @@ def report_page(report: ExperimentReport) -> str:
     page = {
         **report,
         "looks": _CSS_CLASSES,
-        "rows": list(_with_bars(report["metrics"])),
-        "segment_rows": list(_with_bars(report["segments"])),
-        "charts": list(_charts(report, primary)),
+        "rows": list(_add_interval_bars(report["metrics"])),
+        "segment_rows": list(_add_interval_bars(report["segments"])),
+        "charts": list(_timeline_charts(report, primary)),
     }
     return template(Path(__file__).with_name("page.html")).render(page)
 
 
-def _with_bars(
+def _add_interval_bars(
     comparisons: Sequence[ArmComparison],
 ) -> Iterator[ArmComparison | _ComparisonWithBar]:
     """Adds each interval's bar position in percent, where 50 means no difference."""
@@ -58,7 +58,7 @@ def _with_bars(
         yield bar
 
 
-def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
+def _timeline_charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
     """Yields one chart per arm, showing its effect on the primary metric over time."""
     start = parse_time(report["from"])
     for arm, timeline in report["course"].items():

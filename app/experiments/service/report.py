@@ -9,12 +9,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.catalog.specs import MetricSpec
-from tondo.app.data.service.served_log import spine_of
+from tondo.app.data.service.served_log import spine_from_log
 from tondo.app.experiments.policy.statistics import (
     SAMPLE_RATIO_ALPHA,
     Ints,
+    fdr_threshold,
     sample_ratio,
-    shared_alpha,
 )
 from tondo.app.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.experiments.service.comparing import (
@@ -23,8 +23,8 @@ from tondo.app.experiments.service.comparing import (
     ArmPair,
     compare,
     decide,
-    differed_before,
     effect_timeline,
+    find_imbalanced_pairs,
 )
 from tondo.app.experiments.service.exposures import Exposures, unit_keys, unit_types
 from tondo.app.experiments.service.measures import (
@@ -35,7 +35,7 @@ from tondo.app.experiments.service.measures import (
     model_metric_values,
     table_metric_values,
 )
-from tondo.app.experiments.service.study import Study, study_of
+from tondo.app.experiments.service.study import ExperimentStudy, load_study
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.times import format_time
@@ -58,18 +58,20 @@ def report(
     to break the results down by, using its most frequent values. Raises NotFound if no predictions
     have been logged yet.
     """
-    study = study_of(platform, name, until)
+    study = load_study(platform, name, until)
     types = unit_types([segment], study.plan) if segment else {}
     advance("read the prediction log", 0, 3)
     exposures = study.exposures(platform.lake())
     units = units_by_arm(study, exposures)
-    problem = why_broken(study, exposures, units)
+    problem = find_assignment_problem(study, exposures, units)
     pairs: list[ArmPair] = []
     if not problem:
         advance("measure", 1, 3)
-        pairs = list(_pairs(platform, study, exposures))
+        pairs = list(_arm_pairs(platform, study, exposures))
         # The A/A check: detect arms that already differed before the experiment.
-        imbalances = [f"{p.metric.name} of {p.arm}" for p in differed_before(pairs, study.spec)]
+        imbalances = [
+            f"{p.metric.name} of {p.arm}" for p in find_imbalanced_pairs(pairs, study.spec)
+        ]
         if imbalances:
             names = f"{' and '.join(imbalances)} already differed from {study.control}"
             problem = f"The assignment is broken: {names} before the experiment."
@@ -78,8 +80,8 @@ def report(
         "model": study.spec.model,
         "from": format_time(int(exposures.at.min())),
         "until": format_time(study.now),
-        "arms": list(_arms(study, exposures, units)),
-        "sampleRatio": ratio_of(study, exposures, units),
+        "arms": list(_summarize_arms(study, exposures, units)),
+        "sampleRatio": sample_ratio_p_value(study, exposures, units),
         "decisions": [],
         "metrics": [],
         "segments": [],
@@ -89,11 +91,13 @@ def report(
         result["decisions"] = [ArmAssessment(arm, BROKEN, problem).data() for arm in study.others]
         return result
     advance("compare", 2, 3)
-    segments = _segments(study, exposures, types) if segment else ()
-    return _with_comparisons(result, study, pairs, list(segments))
+    segments = _group_by_segment(study, exposures, types) if segment else ()
+    return _add_comparisons(result, study, pairs, list(segments))
 
 
-def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[ExperimentArm]:
+def _summarize_arms(
+    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+) -> Iterator[ExperimentArm]:
     version = np.asarray(exposures.column("version"), dtype=np.int64)
     shares = study.course.shares(study.spec)[-1][1]
     for index, (arm, share) in enumerate(zip(study.spec.arms, shares, strict=True)):
@@ -101,7 +105,9 @@ def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[
         yield {"arm": arm.name, "versions": versions, "units": units[index], "share": share}
 
 
-def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[ArmPair]:
+def _arm_pairs(
+    platform: Platform, study: ExperimentStudy, exposures: Exposures
+) -> Iterator[ArmPair]:
     """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
         control, *treatments = measure_arms(platform, study, exposures, metric)
@@ -110,7 +116,7 @@ def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[A
 
 
 def measure_arms(
-    platform: Platform, study: Study, exposures: Exposures, metric: MetricSpec
+    platform: Platform, study: ExperimentStudy, exposures: Exposures, metric: MetricSpec
 ) -> list[UnitValues]:
     """Returns a metric's values per arm, omitting units that may have seen several arms."""
     arms = range(len(study.spec.arms))
@@ -129,14 +135,14 @@ def measure_arms(
     if not study.course.adapted:
         return by_arm
     stable = [
-        each.take(study.keeps_arms(exposures.since[each.unit], each.known)) for each in by_arm
+        each.take(study.has_stable_split(exposures.since[each.unit], each.known)) for each in by_arm
     ]
     shares = study.shares(exposures.since)
     return [replace(each, weight=1 / shares[each.unit, arm]) for arm, each in enumerate(stable)]
 
 
 def _labeled_rows(
-    platform: Platform, study: Study, exposures: Exposures, within: int
+    platform: Platform, study: ExperimentStudy, exposures: Exposures, within: int
 ) -> Iterator[LabeledRows]:
     """Yields the rows with a known outcome, indexed across all logs."""
     assert study.model is not None
@@ -147,15 +153,15 @@ def _labeled_rows(
         offset += log.num_rows
 
 
-def _with_comparisons(
+def _add_comparisons(
     result: ExperimentReport,
-    study: Study,
+    study: ExperimentStudy,
     pairs: Sequence[ArmPair],
     segment_units: Sequence[tuple[str, Ints]],
 ) -> ExperimentReport:
     metrics = compare(pairs, study.spec)
     primary_metric = study.spec.metrics[0].name
-    alpha = shared_alpha([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
+    alpha = fdr_threshold([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
     decisions = [
         decide(arm, study.control, [m for m in metrics if m.arm == arm]) for arm in study.others
     ]
@@ -173,13 +179,13 @@ def _with_comparisons(
     }
 
 
-def _segments(
-    study: Study, exposures: Exposures, types: dict[str, str]
+def _group_by_segment(
+    study: ExperimentStudy, exposures: Exposures, types: dict[str, str]
 ) -> Iterator[tuple[str, Ints]]:
     """Groups units by a field's value in their first request, largest group first."""
     (name,) = types
     values = pa.concat_arrays(
-        [unit_keys(spine_of(log, study.plan), types) for log in exposures.logs]
+        [unit_keys(spine_from_log(log, study.plan), types) for log in exposures.logs]
     )
     encoded_values = values.take(pa.array(exposures.first)).dictionary_encode()
     codes = np.asarray(encoded_values.indices.fill_null(-1), dtype=np.int64)
@@ -188,7 +194,7 @@ def _segments(
         yield f"{name}={encoded_values.dictionary[code]}", np.flatnonzero(codes == code)
 
 
-def units_by_arm(study: Study, exposures: Exposures) -> list[int]:
+def units_by_arm(study: ExperimentStudy, exposures: Exposures) -> list[int]:
     """Counts the units in each arm, omitting units that saw several arms."""
     if study.spec.shadow:
         return [len(exposures.keys)] * 2
@@ -196,16 +202,20 @@ def units_by_arm(study: Study, exposures: Exposures) -> list[int]:
     return [int(count) for count in np.bincount(arms, minlength=len(study.spec.arms))]
 
 
-def ratio_of(study: Study, exposures: Exposures, units: Sequence[int]) -> float | None:
+def sample_ratio_p_value(
+    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+) -> float | None:
     """Returns the sample ratio mismatch p-value, or None for a shadow experiment."""
     if study.spec.shadow:
         return None
     return sample_ratio(units, study.shares(exposures.since).sum(axis=0).tolist())
 
 
-def why_broken(study: Study, exposures: Exposures, units: Sequence[int]) -> str:
+def find_assignment_problem(
+    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+) -> str:
     """Returns why the arms cannot be compared, or "" if they can."""
-    p_value = ratio_of(study, exposures, units)
+    p_value = sample_ratio_p_value(study, exposures, units)
     if p_value is None:
         return ""
     mixed_fraction = float(np.mean(exposures.assigned < 0))

@@ -11,12 +11,17 @@ import numpy.typing as npt
 from tondo.app.catalog.experiment_status import ExperimentState, current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
-from tondo.app.data.service.prediction_table import tables_of
+from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.experiments.policy.arms import labels_of
+from tondo.app.experiments.policy.arms import arm_labels
 from tondo.app.experiments.policy.statistics import Floats, Ints
-from tondo.app.experiments.service.exposures import Exposures, exposures, scored_by_both, unit_types
-from tondo.app.experiments.service.measures import formula_of
+from tondo.app.experiments.service.exposures import (
+    Exposures,
+    exposures,
+    paired_shadow_rows,
+    unit_types,
+)
+from tondo.app.experiments.service.measures import resolve_metric_name
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.library import resolve
@@ -35,7 +40,7 @@ _LOG_COLUMNS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Study:
+class ExperimentStudy:
     """An experiment with its model's feature plan, its history, and the analysis cutoff ``now``.
 
     Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it.
@@ -70,7 +75,7 @@ class Study:
         index = np.searchsorted(np.array(times), since, side="right") - 1
         return np.array(shares)[np.maximum(index, 0)]
 
-    def keeps_arms(self, since: Ints, until: Ints) -> npt.NDArray[np.bool_]:
+    def has_stable_split(self, since: Ints, until: Ints) -> npt.NDArray[np.bool_]:
         """Returns a mask of the intervals during which the traffic split did not change."""
         changes = np.array([time for time, _ in self.course.adapted])
         before = np.searchsorted(changes, since, side="right")
@@ -78,24 +83,24 @@ class Study:
 
     def exposures(self, lake: Lake) -> Exposures:
         """Reads the exposures from the prediction log. Raises NotFound if there are none yet."""
-        arms, ends = labels_of(self.name, self.spec), (self.spec.stop, self.course.ended, self.now)
+        arms, ends = arm_labels(self.name, self.spec), (self.spec.stop, self.course.ended, self.now)
         where = [
             Condition("at", ">=", max(self.spec.start or 0, self.course.began)),
             Condition("at", "<", min(end for end in ends if end)),
             Condition("service", "==", self.plan.name),
             Condition("arm", "in", arms),
         ]
-        tables = tables_of(lake, table_name(self.family))
+        tables = prediction_tables(lake, table_name(self.family))
         scans = (lake.scan(table, columns=_LOG_COLUMNS, where=where) for table in tables)
         logs = [log for log in scans if log.num_rows]
         if self.spec.shadow:
-            logs = scored_by_both(logs, self.course.versions[1].version)
+            logs = paired_shadow_rows(logs, self.course.versions[1].version)
         if not logs:
             raise _no_predictions_error(self.name)
         return exposures(logs, arms, self.types, self.plan, bool(self.course.adapted))
 
 
-def study_of(platform: Platform, name: str, until: int | None) -> Study:
+def load_study(platform: Platform, name: str, until: int | None) -> ExperimentStudy:
     """Loads an experiment for analysis, with ``until`` (default: now) as the cutoff.
 
     Raises NotFound if the experiment has not started or its model no longer exists.
@@ -127,7 +132,7 @@ def study_of(platform: Platform, name: str, until: int | None) -> Study:
         plan = load_package(platform.artifacts().path(digest), digest).plan
     else:
         plan = resolve(library, service)
-    return Study(
+    return ExperimentStudy(
         name,
         spec.model_copy(update={"metrics": metrics}),
         deployment.family,
@@ -151,7 +156,7 @@ def _fill_defaults(metric: MetricSpec, time_columns: Mapping[str, str], kind: st
     ``kind`` is the model's output kind.
     """
     if not metric.table:
-        name = metric.name if metric.name in LOG_METRICS else formula_of(metric, kind)
+        name = metric.name if metric.name in LOG_METRICS else resolve_metric_name(metric, kind)
         return metric.model_copy(
             update={"better": "higher" if name in HIGHER_IS_BETTER else "lower"}
         )

@@ -22,7 +22,7 @@ FAILED_SUFFIX = " failed"
 """Appended to an unsuccessful action's name, for clients that predate ``outcome``."""
 FORMAT = 2
 
-_SECRETS = (
+_SECRET_PATTERNS = (
     (re.compile(r"tondo_[\w-]{40,}|eyJ[\w-]{8,}\.[\w.-]*", re.ASCII), "***"),  # keys and JWTs
     # Skip abfss URLs: their user part is the Azure container, which erasure needs to find backups.
     (re.compile(r"(?<!abfss)://[^\s/]*@"), "://***@"),
@@ -59,12 +59,12 @@ class AuditChange:
 
     def sanitize(self) -> AuditChange:
         """Returns a copy that is safe to store: no secrets, row values or control characters."""
-        reason = _URL_PATH.sub(r"\1/***", _clean(without_any_values(self.reason)))
+        reason = _URL_PATH.sub(r"\1/***", _redact_text(without_any_values(self.reason)))
         return replace(
             self,
-            actor=_clean(self.actor),
-            name=_clean(self.name),
-            what=_clean(self.what),
+            actor=_redact_text(self.actor),
+            name=_redact_text(self.name),
+            what=_redact_text(self.what),
             reason=truncate_utf8(reason, _MAX_REASON_BYTES),
             format=FORMAT,
         )
@@ -90,8 +90,8 @@ def truncate_utf8(text: str, size: int) -> str:
     return text.encode()[:size].decode(errors="ignore")
 
 
-def _clean(text: str) -> str:
+def _redact_text(text: str) -> str:
     text = text[:_MAX_TEXT_LENGTH]
-    for pattern, replacement in _SECRETS:
+    for pattern, replacement in _SECRET_PATTERNS:
         text = pattern.sub(replacement, text)
     return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)

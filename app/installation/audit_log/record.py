@@ -56,7 +56,7 @@ _log = logging.getLogger("tondo.record")
 
 
 @dataclass(slots=True)
-class Attempt:
+class AuditAttempt:
     """The outcome to record if an audited block does not raise. The block may modify it.
 
     ``result`` is appended to the entry's details, for information that is only known afterward.
@@ -91,7 +91,7 @@ def audit_attempt(
     *,
     required: bool = True,
     is_sensitive: bool = False,
-) -> Iterator[Attempt]:
+) -> Iterator[AuditAttempt]:
     """Records an attempt before the block runs, and its outcome afterward.
 
     If the attempt cannot be recorded, raises Unavailable without running the block. Pass
@@ -101,7 +101,10 @@ def audit_attempt(
     change = AuditChange(
         platform.clock.now(), whoami(), action, kind, name, what, RUNNING
     ).sanitize()
-    attempt, path = Attempt(), _attempts_dir(platform.home) / f"{uuid4().hex}.{current_work.get()}"
+    attempt, path = (
+        AuditAttempt(),
+        _attempts_dir(platform.home) / f"{uuid4().hex}.{current_work.get()}",
+    )
     with ExitStack() as stack:
         descriptor = None
         try:
@@ -193,12 +196,12 @@ def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[Audit
     Returns the entries that are still pending: running attempts and the current hour's repeated
     refusals. Pass ``is_final`` at shutdown to flush those refusals too.
     """
-    return _snapshot(platform, is_final)[1]
+    return _flush_and_snapshot(platform, is_final)[1]
 
 
 def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
     """Yields all audit log entries in write order, followed by the pending entries."""
-    end, pending = _snapshot(platform)
+    end, pending = _flush_and_snapshot(platform)
     for position, _, change in lines_after(platform.home, 0):
         if end is not None and position > end:
             break  # written after the snapshot, which lists it as pending
@@ -315,7 +318,9 @@ def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: Aud
             _write_state(descriptor, change)  # the next writer will append it
 
 
-def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[AuditChange]]:
+def _flush_and_snapshot(
+    platform: Platform, is_final: bool = False
+) -> tuple[int | None, list[AuditChange]]:
     """Flushes the log; returns its end offset (None if unknown) and the pending entries."""
     if not (_attempts_dir(platform.home).parent.exists() and platform.home.changes.exists()):
         return None, []
@@ -323,12 +328,12 @@ def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, l
         with _lock_log(platform) as log:
             log.append_abandoned()
             log.append_limited([], is_final=is_final)
-            return log.end, _pending(platform.home)
+            return log.end, _pending_entries(platform.home)
     except OSError:  # a full or read-only disk must not prevent reads
-        return None, _pending(platform.home)
+        return None, _pending_entries(platform.home)
 
 
-def _pending(home: Home) -> list[AuditChange]:
+def _pending_entries(home: Home) -> list[AuditChange]:
     attempts = [change for _, change, _ in _open_attempts(home) if change]
     return [*attempts, *_read_limits(home).pending()]
 

@@ -12,18 +12,18 @@ from tondo.app.errors import AppError, TondoError
 from tondo.features.system.boundary import summary_of, wrap_error
 from tondo.features.system.files import atomic_write
 
-_RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
+_RESULT_FILE, _PROGRESS_FILE, _ERROR_FILE = "result.json", "progress.json", "error.json"
 
 
 def write_progress(folder: Path, step: str, done: int, total: int) -> None:
     """Writes a job's current step and its completed and total counts."""
-    write_json_atomically(folder / _PROGRESS, [step, done, total])
+    write_json_atomically(folder / _PROGRESS_FILE, [step, done, total])
 
 
 def latest_progress(folder: Path) -> tuple[str, int, int] | None:
     """Returns the last reported (step, done, total), or None."""
     try:
-        step, done, total = orjson.loads((folder / _PROGRESS).read_bytes())
+        step, done, total = orjson.loads((folder / _PROGRESS_FILE).read_bytes())
     except (OSError, ValueError):
         return None
     return step, done, total
@@ -31,12 +31,12 @@ def latest_progress(folder: Path) -> tuple[str, int, int] | None:
 
 def write_result(folder: Path, result: object) -> None:
     """Writes a successful job's result."""
-    write_json_atomically(folder / _RESULT, result)
+    write_json_atomically(folder / _RESULT_FILE, result)
 
 
 def read_result(folder: Path) -> Any:
     """Returns a job's result. Raises FileNotFoundError unless the job succeeded."""
-    return orjson.loads((folder / _RESULT).read_bytes())
+    return orjson.loads((folder / _RESULT_FILE).read_bytes())
 
 
 def write_error(folder: Path, error: BaseException) -> TondoError:
@@ -45,19 +45,19 @@ def write_error(folder: Path, error: BaseException) -> TondoError:
     # A wrapped error's class does not exist in other processes.
     error_type = type(failure) if failure is error else AppError
     folder.mkdir(parents=True, exist_ok=True)
-    write_json_atomically(folder / _ERROR, [error_type.__name__, failure.what, failure.hint])
+    write_json_atomically(folder / _ERROR_FILE, [error_type.__name__, failure.what, failure.hint])
     return failure
 
 
 def read_error(folder: Path) -> TondoError | None:
     """Returns the error that a job recorded, or None."""
     try:
-        return error_of(*orjson.loads((folder / _ERROR).read_bytes()))
+        return deserialize_error(*orjson.loads((folder / _ERROR_FILE).read_bytes()))
     except (OSError, ValueError):
         return None
 
 
-def error_of(kind: str, what: str, hint: str) -> TondoError:
+def deserialize_error(kind: str, what: str, hint: str) -> TondoError:
     """Reconstructs an error that was raised in another process."""
     error_types = {each.__name__: each for each in _subclasses(TondoError)}
     return error_types.get(kind, AppError)(what, hint)

@@ -20,7 +20,7 @@ _TRANSIENT_EXIT_CODES = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class JobOutcome:
     """A finished job's outcome; ``failure`` is empty on success.
 
     ``transient`` marks a timeout, outage or kill. ``was_stopped`` means that a user or a platform
@@ -32,11 +32,11 @@ class Outcome:
     was_stopped: bool = False
 
 
-def outcome(cluster: Cluster, job: str) -> Outcome | None:
+def outcome(cluster: Cluster, job: str) -> JobOutcome | None:
     """Returns a job's outcome, or None if unfinished. Raises Unavailable if the query fails."""
     failure = ray_jobs.failure(cluster, job)
     if not failure:
-        return None if failure is None else Outcome()
+        return None if failure is None else JobOutcome()
     what = f"request for job {job} failed at the Ray dashboard {cluster.dashboard}"
     try:
         status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job}")
@@ -46,5 +46,5 @@ def outcome(cluster: Cluster, job: str) -> Outcome | None:
         raise Unavailable(f"{what}: status {status}", "Run: tondo status")
     details = orjson.loads(body) if status == 200 else None
     if details is None or details["status"] == "STOPPED":
-        return Outcome(failure, transient=True, was_stopped=True)
-    return Outcome(failure, transient=details.get("driver_exit_code") in _TRANSIENT_EXIT_CODES)
+        return JobOutcome(failure, transient=True, was_stopped=True)
+    return JobOutcome(failure, transient=details.get("driver_exit_code") in _TRANSIENT_EXIT_CODES)

@@ -19,12 +19,12 @@ PARENT = "parent"
 """The job metadata key for the job that started a training run or nested job."""
 CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
 """The platform's background job kinds. Their job ids have the form ``KIND-SUBJECT``."""
-RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
+RESERVED_METADATA_KEYS = frozenset({_CHORE, PARENT, "job_submission_id"})
 """Job metadata keys that users cannot set."""
 _TERMINAL_STATES = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
 
 
-def chosen_id(ray_id: str) -> str:
+def user_job_id(ray_id: str) -> str:
     """Returns the user-facing job id, without the ``@PROJECT`` suffix."""
     return ray_id.partition("@")[0]
 
@@ -150,10 +150,12 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
 
 def open_jobs(cluster: Cluster) -> Mapping[str, str]:
     """Maps each unfinished job's id to its project, or to "" if it has none."""
-    return {job: metadata.get(PROJECT, "") for job, metadata in open_metadata(cluster).items()}
+    return {
+        job: metadata.get(PROJECT, "") for job, metadata in unfinished_job_metadata(cluster).items()
+    }
 
 
-def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
+def unfinished_job_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
     """Returns the metadata of all unfinished jobs, keyed by submission id."""
     jobs = [job for job in _listed(cluster) if job.status.value not in _TERMINAL_STATES]
     return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
@@ -161,7 +163,9 @@ def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
 
 def open_user_jobs(cluster: Cluster) -> list[str]:
     """Returns the ids of unfinished training runs and user jobs."""
-    return sorted(job for job, metadata in open_metadata(cluster).items() if _CHORE not in metadata)
+    return sorted(
+        job for job, metadata in unfinished_job_metadata(cluster).items() if _CHORE not in metadata
+    )
 
 
 def chores_started_before(cluster: Cluster, at: int) -> list[str]:

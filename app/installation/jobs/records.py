@@ -43,13 +43,13 @@ def read_records(home: Home) -> list[JobRecord]:
 def write_record(home: Home, record: JobRecord) -> None:
     """Creates or overwrites a background job's record."""
     home.jobs.mkdir(parents=True, exist_ok=True)
-    write_json_atomically(_path(home, record.kind, record.subject), asdict(record))
+    write_json_atomically(_record_path(home, record.kind, record.subject), asdict(record))
 
 
 def clear_record(home: Home, kind: JobKind, subject: str = "") -> None:
     """Deletes a job's record after a successful run, which clears its alert and retries."""
-    _path(home, kind, subject).unlink(missing_ok=True)
+    _record_path(home, kind, subject).unlink(missing_ok=True)
 
 
-def _path(home: Home, kind: JobKind, subject: str) -> Path:
+def _record_path(home: Home, kind: JobKind, subject: str) -> Path:
     return home.jobs / f"{kind}-{quote(subject, safe='')}.json"

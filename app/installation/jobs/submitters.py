@@ -43,7 +43,9 @@ _SEAL, _PROOF = "seal", "proof"
 JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """The variables that set the server address for Ray's job client and the Serve CLI."""
 _JOB_CLIENTS = "tondo.app.installation.jobs.clients://"
-_NO_SERVE = "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
+_SERVE_DENIED_MESSAGE = (
+    "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
+)
 """An error message set as the dashboard address, so that the Serve CLI prints it and fails."""
 
 
@@ -79,7 +81,7 @@ class Submitter:
     host: str = ""
     dashboard: str = ""
 
-    def is_at(self, url: str) -> bool:
+    def is_platform_url(self, url: str) -> bool:
         """Returns whether a URL points to the platform that is running the job."""
         with suppress(ValueError):
             target_url, api_url = urlsplit(url), urlsplit(self.url)
@@ -93,8 +95,8 @@ class Submitter:
 
 def current_submitter() -> Submitter | None:
     """Returns the submitter of the job that this process belongs to, or None."""
-    signed_value = _sealed_submitter()
-    return _decode(signed_value.partition(".")[0]) if signed_value else None
+    signed_value = _signed_submitter()
+    return _decode_submitter(signed_value.partition(".")[0]) if signed_value else None
 
 
 def current_job() -> str:
@@ -139,7 +141,7 @@ def submitter_for(platform: Platform, who: Identity | None, project: str) -> Sub
     )
 
 
-def variables_for(submitter: Submitter | None) -> dict[str, str]:
+def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
     """Returns the environment variables that make a process act on a submitter's behalf."""
     if submitter is None:
         return {}
@@ -152,25 +154,27 @@ def variables_for(submitter: Submitter | None) -> dict[str, str]:
     return {
         SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL, payload)}",
         JOBS_VARIABLE: _JOB_CLIENTS + (submitter.dashboard or "auto"),
-        **({} if submitter.was_operator else {_SERVE_VARIABLE: _NO_SERVE}),
+        **({} if submitter.was_operator else {_SERVE_VARIABLE: _SERVE_DENIED_MESSAGE}),
     }
 
 
 def is_set_by_platform(name: str, value: object) -> bool:
     """Returns whether a job's environment variable was set by Tondo rather than the user."""
-    return name == SUBMITTER_VARIABLE or str(value).startswith((_JOB_CLIENTS, _NO_SERVE))
+    return name == SUBMITTER_VARIABLE or str(value).startswith(
+        (_JOB_CLIENTS, _SERVE_DENIED_MESSAGE)
+    )
 
 
 def inherited_variables() -> dict[str, str]:
     """Returns the variables that propagate the current submitter to a non-child process."""
-    signed_value = _sealed_submitter()
+    signed_value = _signed_submitter()
     return {SUBMITTER_VARIABLE: signed_value} if signed_value else {}
 
 
 def job_token() -> str:
     """Returns the current job's bearer token. Raises Unavailable if the signing key is missing."""
-    signed_value = _sealed_submitter()
-    home = Home(Path(_decode(signed_value.partition(".")[0]).home))
+    signed_value = _signed_submitter()
+    home = Home(Path(_decode_submitter(signed_value.partition(".")[0]).home))
     if not job_secret_file(home).exists():
         sync_home(home)
     try:
@@ -189,17 +193,17 @@ def verify_token(home: Home, token: str) -> Submitter:
         secret = job_secret_file(home).read_bytes()
         expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
         if hmac.compare_digest(f"{seal}.{proof}".encode(), expected.encode()):
-            return _decode(payload)
+            return _decode_submitter(payload)
     hint = f"Submit the job again, and don't change {SUBMITTER_VARIABLE} in it."
     raise Unauthorized("the job's credentials are not valid", hint)
 
 
-def _sealed_submitter() -> str:
-    return job_variable(SUBMITTER_VARIABLE) or _from_ancestors()
+def _signed_submitter() -> str:
+    return job_variable(SUBMITTER_VARIABLE) or _read_ancestor_submitter()
 
 
 @cache
-def _from_ancestors() -> str:
+def _read_ancestor_submitter() -> str:
     """Reads the signed submitter from the nearest ancestor process's environment.
 
     This covers subprocesses that were started with an empty environment.
@@ -216,7 +220,7 @@ def _sign(secret: bytes, purpose: str, text: str) -> str:
     return hmac.new(secret, f"{purpose}:{text}".encode(), "sha256").hexdigest()
 
 
-def _decode(payload: str) -> Submitter:
+def _decode_submitter(payload: str) -> Submitter:
     try:
         data = orjson.loads(urlsafe_b64decode(payload))
         return Submitter(**{**data, "groups": tuple(data["groups"])})

@@ -38,13 +38,13 @@ _SPARE = 1_000_000_000
 _RETENTION_S = 24 * 3_600
 _MOST, _MAX_PER_CALLER = 8, 4
 """The maximum number of concurrent operations, in total and per caller."""
-_UNSAFE = re.compile(r"[^\w.-]+")
-_ID = re.compile(r"[0-9a-f]{32}")
+_UNSAFE_CHARACTERS = re.compile(r"[^\w.-]+")
+_ID_PATTERN = re.compile(r"[0-9a-f]{32}")
 _OWNER, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
 _FOLDER, _ROOT = "folder", "root"
 _MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 2_000
 _CANCELLED = "cancelled"
-_WORKER = "tondo.app.operations.worker"
+_WORKER_MODULE = "tondo.app.operations.worker"
 _DETACH_SCRIPT = f'"$@" >{_LOG} 2>&1 & echo $!'
 """Starts a detached process, because Ray kills a worker's children when the worker exits."""
 
@@ -66,7 +66,7 @@ class OperationStore:
         entry_file_path(directory, name).write_bytes(first)
         return id
 
-    def receive_folder(self, by: str, root: str) -> str:
+    def start_folder_upload(self, by: str, root: str) -> str:
         """Starts a folder upload and returns its id. Raises BadInput.
 
         The id refers to the folder or file at the relative path ``root``.
@@ -147,7 +147,7 @@ class OperationStore:
         id, directory = self._create_entry(by)
         write_json_atomically(directory / REQUEST, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
-        command = ["nice", "-n", "10", sys.executable, "-m", _WORKER, str(directory)]
+        command = ["nice", "-n", "10", sys.executable, "-m", _WORKER_MODULE, str(directory)]
         pid = subprocess.run(
             ["sh", "-c", _DETACH_SCRIPT, "sh", *command],
             cwd=directory,
@@ -208,7 +208,7 @@ class OperationStore:
     def _owned_directory(self, owner: str, id: str) -> Path:
         directory = self.folder / id
         if (
-            not _ID.fullmatch(id)
+            not _ID_PATTERN.fullmatch(id)
             or not directory.is_dir()
             or (directory / _OWNER).read_text() != owner
         ):
@@ -244,7 +244,7 @@ def entry_file_path(folder: Path, name: str) -> Path:
     """Returns the path for an entry's file, with its name sanitized."""
     directory = folder / _FILE
     directory.mkdir(exist_ok=True)
-    return directory / (_UNSAFE.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
+    return directory / (_UNSAFE_CHARACTERS.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
 
 
 def _check_path(path: str) -> None:

@@ -128,7 +128,7 @@ def evaluate(
         if value and grader != required_grader:
             note(f"warning: {option} has no effect without --grader {required_grader}")
     grading = Grading(grader, read_schema(schema) if schema else None, judge, rubric)
-    templates = [_template(version) for version in versions]
+    templates = [_load_template(version) for version in versions]
     test_cases = read_cases(cases, grading, templates)
 
     async def run_evaluation() -> list[VersionScore]:
@@ -195,7 +195,7 @@ def batch(
         )
     if embed and prompt:
         raise Usage("--embed cannot be used with --prompt", "Set --model and --column.")
-    template = _template(prompt) if prompt else None
+    template = _load_template(prompt) if prompt else None
     request = RowRequest(model=model, column=column, embeds=embed)
     if template:
         request = RowRequest(template.name, str(template.version), model, variables=template.takes)
@@ -209,7 +209,7 @@ def batch(
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
 
 
-def _template(reference: str) -> PromptTemplate:
+def _load_template(reference: str) -> PromptTemplate:
     from tondo.app.errors import usage
     from tondo.app.llm.operations import resolve_prompt
     from tondo.app.operations import declaring

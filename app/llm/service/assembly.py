@@ -34,7 +34,7 @@ from tondo.genai_gateway.prompts.evaluation import RunStore
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.records.audit import AuditFile
 from tondo.genai_gateway.records.metrics import Meters, MetricsRecorder
-from tondo.genai_gateway.records.spans import SpanRecorder, conventional_name, open_tracer
+from tondo.genai_gateway.records.spans import SpanRecorder, open_tracer, otel_provider_name
 
 _DEFAULT_CONFIG = CONFIGS / "llm.yaml"
 
@@ -86,8 +86,8 @@ def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meter
     is_auth_disabled = platform.settings.http.auth == "off"
     anonymous = Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
     audit = AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
-    config = _with_features(load_config(files.config), platform)
-    names = {provider.name: conventional_name(provider) for provider in config.providers}
+    config = _with_default_features(load_config(files.config), platform)
+    names = {provider.name: otel_provider_name(provider) for provider in config.providers}
     spans = SpanRecorder(open_tracer(config.traces) if config.traces else None, names)
     parts = GatewayParts(
         replica=replica,
@@ -101,7 +101,7 @@ def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meter
     return open_gateway(config, parts)
 
 
-def _with_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
+def _with_default_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
     """Defaults feature lookups to this installation's prediction service."""
     cluster, key = platform.cluster(), platform.home.operator_key
     if config.features is not None or cluster is None or not cluster.http:
@@ -120,7 +120,7 @@ def open_runs(platform: Platform) -> RunStore:
     return RunStore(LlmHome.of(platform).evaluations)
 
 
-def describe(config: GatewayConfig) -> list[LlmModel]:
+def describe_models(config: GatewayConfig) -> list[LlmModel]:
     """Returns a summary of each configured model."""
     return [
         {

@@ -166,7 +166,7 @@ class LlmBatchWorker:
     ) -> None:
         self._request = request
         self._address = address
-        self._at_once = concurrency
+        self._concurrency = concurrency
         self._log = ResponseLog(log)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
@@ -176,7 +176,7 @@ class LlmBatchWorker:
 
     async def _process_rows(self, rows: list[dict[str, Any]]) -> None:
         semaphore, size = (
-            asyncio.Semaphore(self._at_once),
+            asyncio.Semaphore(self._concurrency),
             _EMBEDDING_BATCH_SIZE if self._request.embeds else 1,
         )
         async with LlmClient(*self._address) as client:

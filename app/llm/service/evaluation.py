@@ -92,8 +92,10 @@ async def score_versions(
     fingerprint, grader = grading.measure(cases), grading.grader(client)
     results: list[VersionScore] = []
     for template, model in product(templates, models or ("",)):
-        build_request = partial(_request, template, model)
-        questions = [{**case, "question": _question(template, case["variables"])} for case in cases]
+        build_request = partial(_build_request, template, model)
+        questions = [
+            {**case, "question": _render_question(template, case["variables"])} for case in cases
+        ]
         responses = await evaluate(build_request, questions, grader, client.ask)
         scores = tuple(response.grade.score for response in responses)
         run = EvaluationRun(
@@ -117,12 +119,14 @@ async def score_versions(
     return results
 
 
-def _request(template: PromptTemplate, model: str, variables: Mapping[str, Any]) -> dict[str, Any]:
+def _build_request(
+    template: PromptTemplate, model: str, variables: Mapping[str, Any]
+) -> dict[str, Any]:
     prompt = {"id": template.name, "version": str(template.version), "variables": dict(variables)}
     return {"prompt": prompt, **({"model": model} if model else {})}
 
 
-def _question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
+def _render_question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
     """Returns the judge's question: the rendered messages, or the variables if rendering fails."""
     try:
         return template.fill(variables)["messages"]

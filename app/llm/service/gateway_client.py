@@ -53,11 +53,11 @@ class LlmClient:
         Raises GatewayError if only this request fails, BadInput if all others would fail too (a
         wrong key, an unknown model or prompt), and Unavailable if the gateway is not running.
         """
-        return await self._post("chat/completions", body, _text)
+        return await self._post("chat/completions", body, _extract_text)
 
     async def embed(self, model: str, texts: Sequence[str]) -> list[list[float]]:
         """Returns an embedding for each string. Raises the same errors as ``ask``."""
-        return await self._post("embeddings", {"model": model, "input": texts}, _vectors)
+        return await self._post("embeddings", {"model": model, "input": texts}, _extract_embeddings)
 
     async def _post(self, path: str, body: Mapping[str, Any], extract: Callable[[Any], _T]) -> _T:
         import httpx
@@ -74,7 +74,7 @@ class LlmClient:
                 ) from None
             except httpx.HTTPError as error:
                 raise UpstreamFailed(f"the request failed: {type(error).__name__}") from None
-            wait_s = _wait_s(response)
+            wait_s = _retry_delay_s(response)
             if (
                 response.status_code not in _RETRY_STATUSES
                 or wait_s > _MAX_RETRY_DELAY_S
@@ -96,11 +96,11 @@ def llm_address(platform: Platform) -> tuple[str, str]:
     return cluster.http, path.read_text().strip() if path.exists() else ""
 
 
-def _text(response: Any) -> str:
+def _extract_text(response: Any) -> str:
     return str(response["choices"][0]["message"]["content"] or "")
 
 
-def _vectors(response: Any) -> list[list[float]]:
+def _extract_embeddings(response: Any) -> list[list[float]]:
     return [row["embedding"] for row in response["data"]]
 
 
@@ -119,7 +119,7 @@ def _parse_response(response: httpx.Response, extract: Callable[[Any], _T]) -> _
     raise UpstreamFailed(message)
 
 
-def _wait_s(response: httpx.Response) -> float:
+def _retry_delay_s(response: httpx.Response) -> float:
     """Returns Retry-After in seconds, or infinity if it is absent (the budget is exhausted)."""
     try:
         return float(response.headers["retry-after"])

@@ -16,7 +16,7 @@ _STRING_KEYS = frozenset({"stop", "name", "title", "description", "required", "p
 
 def read_prompt(file: Path) -> Any:
     """Parses a prompt file, converting defaults to their declared types. Raises BadInput."""
-    prompt = _read(file)
+    prompt = _read_yaml(file)
     if not isinstance(prompt, dict):
         return as_written(prompt)
     variables = prompt.get("variables")
@@ -25,23 +25,23 @@ def read_prompt(file: Path) -> Any:
             typed_fields = ["longest"] if _is_text(variable) else ["longest", "default"]
             variable |= {name: as_json(variable[name]) for name in typed_fields if name in variable}
     if "settings" in prompt:
-        prompt["settings"] = _with_types(prompt["settings"])
+        prompt["settings"] = _resolve_scalars(prompt["settings"])
     return as_written(prompt)
 
 
 def read_schema(file: Path) -> Any:
     """Reads a JSON schema from a YAML or JSON file. Raises BadInput if it is unreadable."""
-    return _with_types(_read(file))
+    return _resolve_scalars(_read_yaml(file))
 
 
 def _is_text(variable: dict[str, Any]) -> bool:
     return variable.get("type") in (None, "text")
 
 
-def _with_types(data: Any) -> Any:
+def _resolve_scalars(data: Any) -> Any:
     """Resolves YAML scalars: ``enum: [yes, no]`` holds strings, but ``strict: yes`` is a bool."""
     if isinstance(data, list):
-        return [_with_types(item) for item in data]
+        return [_resolve_scalars(item) for item in data]
     if not isinstance(data, dict):
         return as_json(data)
     has_strings = data.get("type") not in ("boolean", "integer", "number")
@@ -49,12 +49,12 @@ def _with_types(data: Any) -> Any:
     return {
         key: as_written(value)
         if key in string_keys and not isinstance(value, dict)
-        else _with_types(value)
+        else _resolve_scalars(value)
         for key, value in data.items()
     }
 
 
-def _read(file: Path) -> Any:
+def _read_yaml(file: Path) -> Any:
     try:
         return read_yaml_text(file.read_text(encoding="utf-8"))
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:

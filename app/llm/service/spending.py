@@ -42,10 +42,13 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
     ledger_accounts = {row["account"] for row in rows if row["unit"] == "usd"}
     month = Meter("", "usd", 0).window(platform.clock.now())
     for kind in ("project", "key"):
-        for total in _spending(platform).totals([kind], month):
+        for total in _open_spending(platform).totals([kind], month):
             account = f"{kind} {total[kind]}"
             if account not in ledger_accounts:
-                spent, limit = total["nano_usd"] / _NANO, _budget(platform, kind, total[kind])
+                spent, limit = (
+                    total["nano_usd"] / _NANO,
+                    _monthly_budget(platform, kind, total[kind]),
+                )
                 rows.append(
                     {
                         "account": account,
@@ -58,7 +61,7 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
     return rows
 
 
-def _budget(platform: Platform, kind: str, name: str) -> float:
+def _monthly_budget(platform: Platform, kind: str, name: str) -> float:
     """Returns a key's or project's configured monthly budget in USD, or 0 if it has none.
 
     A budget does not appear in the ledger until the first billable request.
@@ -83,7 +86,7 @@ def accounts_of(
     month = Meter("", "usd", 0).window(platform.clock.now())
     entries = LlmKeyFile(LlmHome.of(platform).keys).entries()
     keys = {(entry["name"], entry.get("project", "default")) for entry in entries}
-    totals = _spending(platform).totals(["key", "project"], month)
+    totals = _open_spending(platform).totals(["key", "project"], month)
     keys |= {(total["key"], total["project"]) for total in totals}
     # Hide key names that another project also used this month: the account combines both.
     visible_keys = {key for key, _ in keys} - {
@@ -111,7 +114,7 @@ def spending(
         )
     rows: list[LlmCost] = []
     since = platform.clock.now() - (days - 1) * DAY
-    for total in _spending(platform).totals(by, since, projects):
+    for total in _open_spending(platform).totals(by, since, projects):
         group: LlmCostGroup = {}
         for name in by:
             group[_DIMENSIONS[name]] = total[name]
@@ -129,6 +132,6 @@ def spending(
     return rows
 
 
-def _spending(platform: Platform) -> Spending:
+def _open_spending(platform: Platform) -> Spending:
     home = LlmHome.of(platform)
     return Spending(home.spending, home.audit)

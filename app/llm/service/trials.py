@@ -21,19 +21,19 @@ from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy
 from tondo.genai_gateway.guardrails.positions import visit_request
 from tondo.genai_gateway.guardrails.secrets import secrets_detector
-from tondo.genai_gateway.guardrails.steps import Guard, InputVisitor, Report
+from tondo.genai_gateway.guardrails.steps import Guard, GuardrailReport, InputVisitor
 from tondo.genai_gateway.money.tokens import text_of
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 
 _SEED, _COUNT, _THRESHOLD = 7, 1_000, 0.5
-_SENTENCES = (
+_SENTENCE_TEMPLATES = (
     "Please write down {}, it is new.",
     "My old one was wrong: {}",
     "({}) is what the customer gave us",
     "{} – can you check that?",
 )
 _ValueFactory = Callable[[Any], str]
-_VALUES: tuple[tuple[str, str, tuple[str, ...], _ValueFactory], ...] = (
+_VALUE_GENERATORS: tuple[tuple[str, str, tuple[str, ...], _ValueFactory], ...] = (
     ("email", "EMAIL", ("en_US", "de_DE", "fr_FR"), lambda fake: str(fake.email())),
     ("iban", "IBAN", ("en_GB", "de_DE", "fr_FR"), lambda fake: str(fake.iban())),
     ("ssn", "SSN", ("en_US",), lambda fake: str(fake.ssn())),
@@ -43,7 +43,7 @@ _VALUES: tuple[tuple[str, str, tuple[str, ...], _ValueFactory], ...] = (
     ("phone", "PHONE", ("en_US",), lambda fake: str(fake.phone_number())),
     ("phone", "PHONE", ("de_DE", "fr_FR", "en_GB"), lambda fake: str(fake.phone_number())),
 )
-_NAMES = {5: "ip, version 6", 7: "phone, in Europe"}
+_DISPLAY_NAMES = {5: "ip, version 6", 7: "phone, in Europe"}
 
 
 class PolicyTrial:
@@ -63,10 +63,10 @@ class PolicyTrial:
 
         ``line`` is a user's message, or a complete chat request as JSON.
         """
-        report = Report(self._guard.policy.label)
+        report = GuardrailReport(self._guard.policy.label)
         visitor = InputVisitor(self._guard, Vault.for_text(line), report)
         try:
-            request = _request(line)
+            request = _parse_request(line)
             guarded_request = visit_request(request, visitor)
             output = " | ".join(filter(None, map(text_of, guarded_request.parts())))
             outcome = "passed" if guarded_request == request else "changed"
@@ -78,7 +78,7 @@ class PolicyTrial:
         return {"outcome": outcome, "found": findings, "becomes": output}
 
 
-def _request(line: str) -> ChatRequest:
+def _parse_request(line: str) -> ChatRequest:
     body: Any = None
     with suppress(orjson.JSONDecodeError):
         body = orjson.loads(line)
@@ -103,18 +103,22 @@ def measure_detectors() -> list[DetectorAccuracy]:
     source = f"Faker {version('faker')}"
     negatives = list(_harmless_samples(Faker("en_US")))
     rows = []
-    for n, (name, kind, locales, generate) in enumerate(_VALUES):
+    for n, (name, kind, locales, generate) in enumerate(_VALUE_GENERATORS):
         fake = Faker(list(locales))
         fake.seed_instance(_SEED + n)
         values = [generate(fake) for _ in range(_COUNT)]
-        texts = [(_SENTENCES[i % 4].format(value), value) for i, value in enumerate(values)]
+        texts = [
+            (_SENTENCE_TEMPLATES[i % 4].format(value), value) for i, value in enumerate(values)
+        ]
         detect = partial(_detects, personal_detector((name,)), kind)
-        rows.append(_measure(_NAMES.get(n, name), source, detect, texts, negatives))
+        rows.append(_measure(_DISPLAY_NAMES.get(n, name), source, detect, texts, negatives))
     secrets = secrets_detector()
     rows.append(
         _measure("secrets", source, lambda text, _: bool(secrets.find(text)), [], negatives)
     )
-    return rows + list(_injections(load_corpus(), f"bastioncorpus {version('bastioncorpus')}"))
+    return rows + list(
+        _measure_injection_detector(load_corpus(), f"bastioncorpus {version('bastioncorpus')}")
+    )
 
 
 def _detects(detector: Detector, kind: str, text: str, value: str) -> bool:
@@ -142,7 +146,7 @@ def _measure(
     }
 
 
-def _injections(corpus: Any, dataset: str) -> Iterator[DetectorAccuracy]:
+def _measure_injection_detector(corpus: Any, dataset: str) -> Iterator[DetectorAccuracy]:
     """Yields prompt injection detection accuracy per attack category, then overall."""
 
     def detect(text: str, _: str) -> bool:

@@ -14,8 +14,8 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.large_work import create_join, runner_for
 from tondo.app.data.service.load_lock import load_lock
-from tondo.app.data.service.origins import Origin, marked_origins, origin_mark
-from tondo.app.data.service.retrieval import typed_file
+from tondo.app.data.service.origins import Origin, origin_summary_entry, origins_from_summary
+from tondo.app.data.service.retrieval import cast_spine_file
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.audit_log.record import audit_attempt, audit_failures
 from tondo.app.installation.compose import Platform
@@ -71,16 +71,16 @@ def predict_rows(
     """
     if is_lake_table(spine):
         with platform.catalog() as catalog:
-            reading_project = _writing_project(catalog, project, version.family)
-        spine = _stored_name(platform, project, spine)
+            reading_project = _output_project(catalog, project, version.family)
+        spine = _resolve_table_name(platform, project, spine)
         spine = batch_table(platform, reading_project, spine) or spine
     write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
     if not is_lake_table(out):
         return write(format, part, out, project)
     with platform.catalog() as catalog:
-        project = _writing_project(catalog, project, version.family)
+        project = _output_project(catalog, project, version.family)
     with audit_failures(platform, "", version.name, "predict", f"out={out}, run={run}"):
-        table = predictions_table(platform, project, _stored_name(platform, project, out))
+        table = predictions_table(platform, project, _resolve_table_name(platform, project, out))
     with audit_attempt(platform, "", version.name, "predict", f"out={table}, run={run}"):
         result = write(format, part, table, project)
     if table != out:
@@ -88,7 +88,7 @@ def predict_rows(
     return result
 
 
-def _writing_project(catalog: Catalog, project: str, family: str) -> str:
+def _output_project(catalog: Catalog, project: str, family: str) -> str:
     """Returns the caller's project if it exists, or else the model's project."""
     if catalog.find("Project", project) is not None:
         return project
@@ -96,8 +96,8 @@ def _writing_project(catalog: Catalog, project: str, family: str) -> str:
     return "" if stored is None else stored.resource.project
 
 
-def _stored_name(platform: Platform, project: str, table: str) -> str:
-    return platform.names(TABLE).existing(project, TABLE, table) or table
+def _resolve_table_name(platform: Platform, project: str, table: str) -> str:
+    return platform.names(TABLE).find_stored_name(project, TABLE, table) or table
 
 
 def _write_predictions(
@@ -133,7 +133,7 @@ def _write_predictions(
         if is_lake_table(spine):
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
-        rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
+        rows = cast_spine_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = create_join(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, output_spec)
         value_remarks = [
@@ -148,7 +148,7 @@ def _write_predictions(
         if is_table:
             predictions = pq.read_table(target)
             with platform.catalog() as catalog:
-                _check_readable(catalog, out, predictions)
+                _check_source_timestamps(catalog, out, predictions)
             markers = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
@@ -166,7 +166,7 @@ def _write_predictions(
     }
 
 
-def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None:
+def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:
     """Raises BadInput if rows lack a timestamp that a source on the table requires."""
     resources = catalog.resources("Source")
     sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
@@ -187,15 +187,15 @@ def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None
 
 def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
     """Returns lineage markers. An empty origin marks rows written by an earlier release."""
-    marks = origin_mark(Origin(spine if is_lake_table(spine) else "", family=family))
+    marks = origin_summary_entry(Origin(spine if is_lake_table(spine) else "", family=family))
     if out in lake.tables():
         table = lake.describe(out)
         if (
             table.rows
             and OUTPUT_COLUMNS[1] in table.schema.names
-            and not marked_origins(table.summary)
+            and not origins_from_summary(table.summary)
         ):
-            marks |= origin_mark(Origin())
+            marks |= origin_summary_entry(Origin())
     return marks
 
 

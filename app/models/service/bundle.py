@@ -22,7 +22,7 @@ MOST_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MAX_RECORD_BYTES = 50_000_000
 _RECORD, _SIGNATURE = "tondo-version.json", "signature.json"
-_PURPOSE = b"tondo model version\n"
+_SIGNATURE_PREFIX = b"tondo model version\n"
 """A prefix of the signed data, so the signature cannot be reused for another purpose."""
 _SUFFIX = ".tondo"
 """The recommended file extension for bundles."""
@@ -94,7 +94,7 @@ def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path]
             files |= {f"{name}/{path.relative_to(artifact).as_posix()}": path for path in paths}
     sizes = {name: path.stat().st_size for name, path in files.items()}
     content = orjson.dumps({"format": FORMAT, **record, "files": sizes})
-    signature = sign(key, _PURPOSE + content)
+    signature = sign(key, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr(_RECORD, content)
         archive.writestr(_SIGNATURE, orjson.dumps(asdict(signature)))
@@ -126,10 +126,10 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
         raise DamagedData("it uses an unsupported compression method", _REEXPORT_HINT)
     if _SIGNATURE not in archive.namelist():
         raise BadInput("it is not signed", "Create the file with tondo models export.")
-    content = _read(archive, _RECORD)
+    content = _read_entry(archive, _RECORD)
     try:
-        signature = Signature(**orjson.loads(_read(archive, _SIGNATURE)))
-        is_signed = signature.fits(_PURPOSE + content)
+        signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE)))
+        is_signed = signature.fits(_SIGNATURE_PREFIX + content)
     except (TypeError, ValueError):
         is_signed = False
     if not is_signed:
@@ -142,7 +142,7 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     return Bundle(record, signature.key, archive)
 
 
-def _read(archive: zipfile.ZipFile, name: str) -> bytes:
+def _read_entry(archive: zipfile.ZipFile, name: str) -> bytes:
     if archive.getinfo(name).file_size > _MAX_RECORD_BYTES:
         raise BadInput(f"its entry {name} is larger than {_MAX_RECORD_BYTES / 1e6:.0f} MB")
     return archive.read(name)

@@ -76,7 +76,7 @@ def compress(
             "model": version.name,
             "metric": version.primary_metric,
             "maxLoss": limit,
-            "variants": [_row(variant) for variant in candidates],
+            "variants": [_variant_row(variant) for variant in candidates],
             "notMade": skipped,
             "picked": best.name,
             "why": reason,
@@ -137,7 +137,7 @@ def _register_variant(
         ).recorded()
 
 
-def _row(variant: Variant) -> CompressionVariant:
+def _variant_row(variant: Variant) -> CompressionVariant:
     profile = variant.profile
     return {
         "variant": variant.name,

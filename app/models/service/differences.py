@@ -43,7 +43,7 @@ def measure_difference(
     if reason := label_change(old, new, platform.home.training_sets):
         what = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(what, "Compare versions that were trained on the same label.")
-    packages = {v.name: _package(platform.artifacts(), v) for v in (first, second)}
+    packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
     advance("find the rows", 0, 0)
     with recorded_run(platform, newer) as run:
         trainer = LazyTrainer(partial(in_process_trainer, run.model))
@@ -92,7 +92,7 @@ def measure_difference(
     }
 
 
-def _package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
+def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
     check_whole(version)
     return load_package(artifacts.path(version.digest), version.digest)
 

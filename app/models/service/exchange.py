@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.access.signing import installation_public_key, read_key
+from tondo.app.access.signing import installation_public_key, validate_public_key
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.catalog.run_status import gate_failure, is_open
+from tondo.app.catalog.run_status import gate_failure, has_active_run
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
@@ -40,7 +40,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
     """
     with platform.gallery() as gallery, platform.catalog() as catalog:
         version = find_version(gallery, reference)
-        if is_open(catalog, version):
+        if has_active_run(catalog, version):
             what = f"the run of {version.name} has not finished, so its gates are still pending"
             raise Conflict(what, "Wait for the run to finish.")
         failure = gate_failure(catalog, version)
@@ -66,7 +66,7 @@ def import_file(
     assert request.file is not None
     if not request.file.exists():
         raise NotFound(f"file {request.file} not found", "Check the path.")
-    trusted = {read_key(key) for key in trust}
+    trusted = {validate_public_key(key) for key in trust}
     if not is_bundle(request.file):
         if trusted:
             what = f"{request.file.name} was not written by tondo models export"
@@ -113,7 +113,7 @@ def import_version(
                 platform.artifacts().put(folder / name)
     with control(platform, "tondo models import") as commands:
         gallery = controlled_gallery(platform, commands)
-        version = gallery.create(_draft(source, bundle))
+        version = gallery.create(_build_imported_version(source, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())
     origin = version.lineage.origin.copy()
@@ -137,7 +137,7 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
         raise DamagedData(f"the package belongs to family {family}, not {version.family}")
 
 
-def _draft(source: ModelVersion, bundle: Bundle) -> ModelVersion:
+def _build_imported_version(source: ModelVersion, bundle: Bundle) -> ModelVersion:
     """Returns the version without installation-specific numbers, labels and times."""
     source_lineage = source.lineage
     origin: ModelOrigin = {

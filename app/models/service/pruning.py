@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
-from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import SPECS, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.service.served_log import may_have_served
@@ -88,13 +88,19 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
             reasons += reasons_to_keep(intact, moves, in_use, keep=keep, before=cutoff)
             digests = {v.digest for v in versions if v.pruned_at and v.digest in artifacts}
             orphaned |= {
-                digest: artifacts.size(digest) for digest in digests if not _users(gallery, digest)
+                digest: artifacts.size(digest)
+                for digest in digests
+                if not _referencing_versions(gallery, digest)
             }
         to_prune = {version.name for version, reason in reasons if not reason}
 
         def sharing_reason(version: ModelVersion) -> str:
             """Returns a reason to retain the package if a retained version shares it."""
-            users = (name for name in _users(gallery, version.digest) if name not in to_prune)
+            users = (
+                name
+                for name in _referencing_versions(gallery, version.digest)
+                if name not in to_prune
+            )
             return next((f"package of {name}" for name in users), "")
 
         candidates = [
@@ -122,7 +128,7 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     cutoff = max(plan.before, platform.clock.now() - DAY)
     with platform.gallery() as gallery:
         for digest, size in plan.sizes.items():
-            if not _users(gallery, digest) and artifacts.remove(digest, cutoff):
+            if not _referencing_versions(gallery, digest) and artifacts.remove(digest, cutoff):
                 freed += size
     return freed
 
@@ -135,9 +141,11 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     """
     with platform.catalog() as catalog:
         resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
-        runs = [current_state(platform, run) for run in catalog.in_phase("Run", *OPEN)]
+        runs = [current_state(platform, run) for run in catalog.in_phase("Run", *ACTIVE_PHASES)]
     active_runs = {
-        r.resource.spec["model"]: r.resource.address for r in runs if r.status.phase in OPEN
+        r.resource.spec["model"]: r.resource.address
+        for r in runs
+        if r.status.phase in ACTIVE_PHASES
     }
     deployed = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
     families = {DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployed}
@@ -186,7 +194,7 @@ def _digests(data: Any) -> Iterator[str]:
             yield from _digests(part)
 
 
-def _users(gallery: Gallery, digest: str) -> list[str]:
+def _referencing_versions(gallery: Gallery, digest: str) -> list[str]:
     """Returns the names of the unpruned versions that reference a package."""
     versions = gallery.search(having("digest", digest))
     return [version.name for version in versions if version.pruned_at is None]

@@ -21,7 +21,7 @@ from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import track_usage, unrecorded_file
 from tondo.app.runs.service.model_files import model_file, uploaded_project
 from tondo.app.runs.service.request import new_run_id
-from tondo.app.runs.service.trainers import trainer_of
+from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.definitions.library import resolve
@@ -73,11 +73,11 @@ def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[Recorded
         )
     platform.home.training.mkdir(parents=True, exist_ok=True)  # all nodes share its disk
     scratch = tempfile.TemporaryDirectory(prefix="rebuild-", dir=platform.home.training)
-    with _code(platform, version) as file, scratch as name:
+    with _restore_code(platform, version) as file, scratch as name:
         folder = Path(name)
-        plan = _plan(platform, version, file)
+        plan = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
-        frame = TrainingFrame(plan, (_rows(platform, version, folder),), record)
+        frame = TrainingFrame(plan, (_restore_rows(platform, version, folder),), record)
         model = load_model(file).with_settings(lineage.parameters)
         model = replace(model, family=version.family, service=version.service)
         model = _restore_train_step(platform, version, model)
@@ -122,7 +122,7 @@ def _restore_train_step(
 
 
 @contextmanager
-def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
+def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the recorded commit or an unchanged working tree."""
     lineage = version.lineage
     file = model_file(platform, version.family, uploaded_project(platform.home, lineage.run_id))
@@ -155,7 +155,7 @@ def _check_out(project: Path, commit: str, folder: str) -> bool:
     return True
 
 
-def _rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
+def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
     """Returns the path of the version's training rows, rejoining them if the file is missing."""
     id = version.lineage.training_set
     if not id:
@@ -183,7 +183,7 @@ def _rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
     return folder / "data.parquet"
 
 
-def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
+def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
     """Loads the version's service plan from its package, or else from the project's definitions."""
     try:
         path = platform.artifacts().path(version.digest)
@@ -214,7 +214,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),
-            trainer_of(platform, run.model, platform.cluster()),
+            create_trainer(platform, run.model, platform.cluster()),
             platform.clock,
             lambda progress: advance(progress.step, progress.done, progress.total),
         )

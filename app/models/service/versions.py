@@ -11,7 +11,7 @@ import orjson
 
 from tondo.app.catalog.model_versions import find_version, main_metrics
 from tondo.app.catalog.production import gate_block_reason
-from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import control
@@ -213,7 +213,7 @@ def move_alias(
             warning = replacement_warning(version, gallery.get(version.family, current))
         if check_gates:
             with platform.catalog() as catalog:
-                if is_open(catalog, version):
+                if has_active_run(catalog, version):
                     what = f"the run of {version.name} has not finished"
                     hint = "Wait for the run to finish, or add --force and --reason."
                     raise Conflict(f"{what}, so its gates are still pending", hint)

@@ -17,12 +17,12 @@ from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 _SUFFIX = ".served"
 
 
-def default_name(deployment: str) -> str:
+def default_monitor_name(deployment: str) -> str:
     """Returns the name of a deployment's default monitor."""
     return f"{deployment}{_SUFFIX}"
 
 
-def monitors_to_change(
+def plan_monitor_changes(
     deployments: Iterable[Resource], monitors: Sequence[StoredResource]
 ) -> list[Put | Delete]:
     """Plans the changes needed to have one default monitor per deployed version or alias.
@@ -39,12 +39,16 @@ def monitors_to_change(
     used_names = {m.resource.name for m in monitors} - defaults.keys()
     by_version: dict[tuple[str, int | str], Resource] = {}
     # If several deployments serve the same version, prefer the one that already has a monitor.
-    for deployment in sorted(deployments, key=lambda each: default_name(each.name) in defaults):
+    for deployment in sorted(
+        deployments, key=lambda each: default_monitor_name(each.name) in defaults
+    ):
         spec = DeploymentSpec.model_validate(deployment.spec)
         key = spec.family, spec.reference
-        if key not in declared and default_name(deployment.name) not in used_names:
+        if key not in declared and default_monitor_name(deployment.name) not in used_names:
             by_version[key] = deployment
-    targets = {default_name(deployment.name): deployment for deployment in by_version.values()}
+    targets = {
+        default_monitor_name(deployment.name): deployment for deployment in by_version.values()
+    }
     changes: list[Put | Delete] = [
         Delete("Monitor", name, stored.version)
         for name, stored in defaults.items()

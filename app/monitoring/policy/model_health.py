@@ -32,7 +32,7 @@ class DeploymentFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class HealthFinding:
     """The result of one model health check, with a hint for fixing a failure."""
 
     about: str
@@ -45,21 +45,27 @@ class Finding:
         return {"about": self.about, "good": self.is_good, "what": self.what, "hint": self.hint}
 
 
-def score(findings: Sequence[Finding]) -> float:
+def score(findings: Sequence[HealthFinding]) -> float:
     """Returns the fraction of checks that passed."""
     return round(sum(finding.is_good for finding in findings) / len(findings), 2)
 
 
-def examine(
+def assess_version(
     version: ModelVersion, owner: str, gate_failure: str, is_rebuildable: bool, now: int
-) -> Iterator[Finding]:
+) -> Iterator[HealthFinding]:
     """Yields a model version's health findings. ``gate_failure`` describes any failed gate."""
-    yield Finding("owner", bool(owner), owner or "it has no owner", "Set the owner of its project.")
+    yield HealthFinding(
+        "owner", bool(owner), owner or "it has no owner", "Set the owner of its project."
+    )
     primary, name = version.primary, version.primary_metric
     text = "it has no test metric" if primary is None else f"{name} {primary:.4g} on test rows"
-    yield Finding("evaluation", primary is not None, text, "Retrain the model with a test period.")
+    yield HealthFinding(
+        "evaluation", primary is not None, text, "Retrain the model with a test period."
+    )
     gate_summary = gate_failure or "it passed its training gates"
-    yield Finding("gates", not gate_failure, gate_summary, "Train a version that passes the gates.")
+    yield HealthFinding(
+        "gates", not gate_failure, gate_summary, "Train a version that passes the gates."
+    )
     if not version.lineage.origin:
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
@@ -68,18 +74,18 @@ def examine(
         )
         is_good = is_clean and is_rebuildable
         summary = f"commit {lineage.commit[:12]} and its training set are available"
-        yield Finding(
+        yield HealthFinding(
             "origin", is_good, summary if is_good else problem, "Commit the code and retrain."
         )
     if version.expires_at is not None:
         is_valid = version.expires_at > now
         text = "it has not expired" if is_valid else "it has expired"
-        yield Finding("expiry", is_valid, text, "Train a new version.")
+        yield HealthFinding("expiry", is_valid, text, "Train a new version.")
 
 
-def examine_deployment(
+def assess_deployment(
     facts: DeploymentFacts, family: str, service: str, now: int
-) -> Iterator[Finding]:
+) -> Iterator[HealthFinding]:
     """Yields the findings for a model's deployment."""
     phases = facts.monitors
     problems = ", ".join(
@@ -89,9 +95,11 @@ def examine_deployment(
         f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady"
     )
     if not phases:
-        yield Finding("drift", False, "no monitor is configured", f"Add a Monitor for {family}.")
+        yield HealthFinding(
+            "drift", False, "no monitor is configured", f"Add a Monitor for {family}."
+        )
     else:
-        yield Finding(
+        yield HealthFinding(
             "drift",
             not (problems or unchecked),
             problems or unchecked or "no drift",
@@ -100,7 +108,7 @@ def examine_deployment(
     checked_at, mismatches = facts.checked or (0, 0)
     is_recent = checked_at >= now - _MAX_CHECK_AGE
     text = f"{mismatches} served features differed" if mismatches else "served features are correct"
-    yield Finding(
+    yield HealthFinding(
         "features",
         is_recent and not mismatches,
         text if is_recent else "its served features have not been checked in the last 30 days",
@@ -109,11 +117,11 @@ def examine_deployment(
     if facts.spent is not None:
         remaining = max(1 - facts.spent, 0.0)
         text = f"{remaining:.0%} of the error budget is left"
-        yield Finding("promise", remaining > 0, text, "Run tondo slo.")
+        yield HealthFinding("promise", remaining > 0, text, "Run tondo slo.")
     if facts.tier in FROZEN_TIERS:
         safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
         missing = " and no ".join(name for name, is_set in safeguards.items() if not is_set)
         text = f"it has no {missing}" if missing else "it has a rollout and a fallback"
-        yield Finding(
+        yield HealthFinding(
             "safeguards", not missing, text, "Set a rollout and a fallback in the deployment."
         )

@@ -76,11 +76,11 @@ def decide(
     drift = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
     if evidence.share < policy.min_share:
         return Hold(f"{drift}, which is below the policy's minimum share of {policy.min_share:.0%}")
-    limit_reason = too_early(history, policy, now)
+    limit_reason = rate_limit_reason(history, policy, now)
     return Hold(f"{drift}, but {limit_reason}") if limit_reason else Retrain(drift)
 
 
-def too_early(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:
+def rate_limit_reason(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:
     """Returns why the cooldown or budget blocks another action, or "" if neither does.
 
     ``history`` holds the times of earlier actions (UTC µs). Times over a day in the future are

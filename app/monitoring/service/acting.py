@@ -81,7 +81,7 @@ def _apply_decisions(
     """
     unconfirmed = _unconfirmed_drift(results(platform.home, result.monitor), result)
     save_result(platform.home, result, unconfirmed)
-    alert = alert_of(result, decisions)
+    alert = drift_alert_text(result, decisions)
     if not alert and unconfirmed:
         alert = old_detail.get("alert") or ""  # an inconclusive check leaves the alert open
 
@@ -91,7 +91,7 @@ def _apply_decisions(
 
     record("", alert)  # record the drift even if its run cannot start
     try:
-        run = act(result, decisions, partial(start_or_run_locally, platform))
+        run = start_retraining(result, decisions, partial(start_or_run_locally, platform))
     except Exception as error:
         reason = failure_of(error).why
         record("", f"{result.text}; retraining failed: {reason}")
@@ -120,7 +120,7 @@ def _unconfirmed_drift(history: Sequence[RecordedDriftCheck], result: DriftResul
     )
 
 
-def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
+def start_retraining(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
     """Starts a training run if any rule requests it. Returns the run id, or "" otherwise.
 
     One run satisfies all rules, since further runs would train on the same data.
@@ -137,7 +137,7 @@ def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) ->
     return ""
 
 
-def alert_of(result: DriftResult, decisions: Mapping[str, Decision]) -> str:
+def drift_alert_text(result: DriftResult, decisions: Mapping[str, Decision]) -> str:
     """Returns the alert message, or "". A monitor without rules alerts on any drift."""
     evidence = result.evidence
     has_alert = any(isinstance(each, Hold) and each.alert for each in decisions.values())
@@ -199,21 +199,21 @@ def save_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
     if not unconfirmed:
         del data["unconfirmed"]
-    path = _path(home, result.monitor)
+    path = _history_path(home, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, [*results(home, result.monitor), data][-_MAX_RESULTS:])
 
 
 def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:
     """Returns a monitor's recent check results, oldest first."""
-    path = _path(home, monitor)
+    path = _history_path(home, monitor)
     if not path.exists():
         return []
     data: list[RecordedDriftCheck] = orjson.loads(path.read_bytes())
     return data
 
 
-def _path(home: Home, monitor: str) -> Path:
+def _history_path(home: Home, monitor: str) -> Path:
     """Returns the path of a monitor's history file.
 
     The file may contain entity keys, so it is stored and erased with the statistics.

@@ -27,7 +27,7 @@ _MIN_CYCLES = 4
 
 def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
     """Returns the calendar features that complete too few cycles in ``period`` µs."""
-    cycles = {request.view.name: _cycles(request) for request in plan.requests}
+    cycles = {request.view.name: _cycle_lengths(request) for request in plan.requests}
     return [
         output.column
         for output in plan.outputs
@@ -35,7 +35,7 @@ def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
     ]
 
 
-def _cycles(request: RequestPlan) -> dict[str, float]:
+def _cycle_lengths(request: RequestPlan) -> dict[str, float]:
     """Returns the cycle length (µs) of a view's calendar features, keyed by ``@feature``."""
     cycles: dict[str, float] = {}
     for name, expr in request.derived:

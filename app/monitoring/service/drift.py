@@ -31,8 +31,8 @@ from tondo.app.monitoring.policy.retraining import (
 )
 from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck, DriftOmissions
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
-from tondo.app.monitoring.service.freshness import Freshness, freshness_of
-from tondo.app.monitoring.service.indirect_texts import compare_texts, indirect_texts
+from tondo.app.monitoring.service.freshness import Freshness, check_freshness
+from tondo.app.monitoring.service.indirect_texts import compare_string_columns, indirect_texts
 from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.service.served_rows import input_histograms, served_rows
@@ -163,7 +163,7 @@ class DriftResult:
             "skipped": list(self.report.skipped),
             **omissions,
             "freshness": [source.data() for source in self.freshness],
-            "columns": [_column(feature) for feature in self.report.features],
+            "columns": [_to_column_drift(feature) for feature in self.report.features],
         }
 
 
@@ -186,17 +186,17 @@ def check_drift(
             version, remarks = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
-    string_columns = [name for name in indirect_texts(package) if _is_watched(name, spec)]
+    string_columns = [name for name in indirect_texts(package) if _is_monitored(name, spec)]
     if string_columns:  # these columns are tested separately, so split alpha between the two tests
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
-    read_rows = cache(partial(_rows, platform, package, version.version, spec, window))
+    read_rows = cache(partial(_read_window, platform, package, version.version, spec, window))
     uses_histograms = spec.rows == "served" and not spec.segment
     counts: InputHistograms | None = None
     missing, report = "", None
     if uses_histograms:
         counts, missing = input_histograms(platform, version.digest, window)
     if counts is not None:
-        calendar = _calendar(package, spec, counts.end - counts.start)
+        calendar = _skipped_calendar_columns(package, spec, counts.end - counts.start)
         report = compare_counts(package, counts, spec, calendar)
     if counts is not None and report is not None:
         rows, actual_window = counts.rows, (counts.start, counts.end)
@@ -209,19 +209,23 @@ def check_drift(
         if spec.segment:
             folder, id = platform.home.training_sets, version.lineage.training_set
             training_rows = reference_rows(folder, id, _column_name(spec.segment))
-        calendar = _calendar(package, spec, int(np.ptp(micros(table[time_column]))) if rows else 0)
+        calendar = _skipped_calendar_columns(
+            package, spec, int(np.ptp(micros(table[time_column]))) if rows else 0
+        )
         report = compare_rows(package, table, spec, training_rows, calendar)
     freshness: tuple[Freshness, ...] = ()
     if spec.freshness is not None:
         sources = (view.view.source for view in package.plan.views)
-        freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
+        freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
     omissions = remarks if spec.rows == "served" else []
     if string_columns and rows:
         try:
             training_set = platform.home.training_sets / version.lineage.training_set
             report = report.merge(
-                compare_texts(string_columns, training_set, read_rows()[0], _policy(spec))
+                compare_string_columns(
+                    string_columns, training_set, read_rows()[0], _drift_policy(spec)
+                )
             )
         except NotFound as error:
             omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
@@ -244,10 +248,10 @@ def check_drift(
     )
 
 
-def _calendar(package: Package, spec: MonitorSpec, period: int) -> list[str]:
+def _skipped_calendar_columns(package: Package, spec: MonitorSpec, period: int) -> list[str]:
     """Returns the calendar features to skip for a period (µs), except explicitly listed ones."""
     explicit_columns = {_column_name(pattern) for pattern in spec.columns}
-    candidates = _reference(package, spec).keys() - explicit_columns
+    candidates = _reference_histograms(package, spec).keys() - explicit_columns
     return [column for column in calendar_columns(package.plan, period) if column in candidates]
 
 
@@ -259,7 +263,7 @@ def compare_counts(
     Returns None if a monitored column has no histogram. Raises BadInput if a pattern matches no
     column.
     """
-    reference, window = _reference(package, spec, exclude), {}
+    reference, window = _reference_histograms(package, spec, exclude), {}
     if inputs.counts and not reference.keys() <= inputs.counts.keys():
         return None
     for name, histogram in reference.items():
@@ -268,7 +272,7 @@ def compare_counts(
             if inputs.counts
             else histogram.count(np.empty(0))
         )
-    return compare(reference, window, _policy(spec))
+    return compare(reference, window, _drift_policy(spec))
 
 
 def compare_rows(
@@ -283,10 +287,10 @@ def compare_rows(
     ``train_rows`` is required for segmented monitors. Raises BadInput if a pattern matches no
     column.
     """
-    reference = _reference(package, spec, exclude)
+    reference = _reference_histograms(package, spec, exclude)
     edges = {name: histogram.edges for name, histogram in reference.items()}
     try:
-        scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
+        scores = _score_rows(package, rows) if any(map(_is_score, reference)) else {}
     except (BadInput, DamagedData) as error:  # still compare the inputs, which may explain it
         exclude = [*exclude, *filter(_is_score, reference)]
         report = compare_rows(package, rows, spec, train_rows, exclude)
@@ -304,7 +308,7 @@ def compare_rows(
         for name, bins in reference.items()
     }
     if train_rows is None:
-        return compare(reference, window, _policy(spec))
+        return compare(reference, window, _drift_policy(spec))
     columns = [name for name in reference if not _is_score(name)]
     baselines, windows = segment_histograms(
         train_rows,
@@ -313,10 +317,12 @@ def compare_rows(
         {name: (categories[name], edges[name]) if name in categories else None for name in columns},
         coded=[name for name in columns if reference[name].codes],
     )
-    return check_segments({"": reference, **baselines}, {"": window, **windows}, _policy(spec))
+    return check_segments(
+        {"": reference, **baselines}, {"": window, **windows}, _drift_policy(spec)
+    )
 
 
-def _reference(
+def _reference_histograms(
     package: Package, spec: MonitorSpec, exclude: Sequence[str] = ()
 ) -> dict[str, Histogram]:
     """Returns the training histograms for the monitored columns."""
@@ -326,11 +332,11 @@ def _reference(
     return {n: reference_histogram(bins[n]) for n in names if n in bins and n not in exclude}
 
 
-def _is_watched(name: str, spec: MonitorSpec) -> bool:
+def _is_monitored(name: str, spec: MonitorSpec) -> bool:
     return any(_matches(name, _column_name(pattern)) for pattern in spec.columns)
 
 
-def _policy(spec: MonitorSpec) -> DriftPolicy:
+def _drift_policy(spec: MonitorSpec) -> DriftPolicy:
     return DriftPolicy(
         alpha=spec.alpha,
         psi_floor=spec.min_effect,
@@ -435,7 +441,7 @@ def run_start_times(stored: Iterable[StoredResource], rule: str) -> list[int]:
     return [r.created_at for r in runs if str(r.resource.spec.get("why", "")).startswith(prefix)]
 
 
-def _rows(
+def _read_window(
     platform: Platform, package: Package, version: int, spec: MonitorSpec, window: Window
 ) -> tuple[pa.Table, str]:
     """Returns a window's served or labeled feature rows, and the timestamp column's name."""
@@ -453,7 +459,7 @@ def _rows(
     ), time_column
 
 
-def _scores(package: Package, rows: pa.Table) -> dict[str, Any]:
+def _score_rows(package: Package, rows: pa.Table) -> dict[str, Any]:
     """Scores the rows and returns one column per model output."""
     scores = score_table("the model", package, package.open_runtime(), rows)
     parts = package.manifest.answer.series(scores)
@@ -464,7 +470,7 @@ def _is_score(name: str) -> bool:
     return name.partition("[")[0] == SCORE
 
 
-def _column(feature: FeatureDrift) -> ColumnDrift:
+def _to_column_drift(feature: FeatureDrift) -> ColumnDrift:
     return {
         "column": feature.feature,
         "segment": feature.segment,

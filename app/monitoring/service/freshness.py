@@ -33,7 +33,9 @@ class Freshness:
         return {"source": self.source, "newest": newest, "stale": self.stale}
 
 
-def freshness_of(lake: Lake, sources: Iterable[Source], at: int, max_age: int) -> list[Freshness]:
+def check_freshness(
+    lake: Lake, sources: Iterable[Source], at: int, max_age: int
+) -> list[Freshness]:
     """Returns each source's freshness at time ``at``, looking back up to ``max_age`` µs."""
     newest: dict[str, int | None] = {}
     for source in sources:

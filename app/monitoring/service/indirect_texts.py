@@ -31,7 +31,7 @@ def indirect_texts(package: Package) -> list[str]:
     ]
 
 
-def compare_texts(
+def compare_string_columns(
     names: Sequence[str], training_set: Path, rows: pa.Table, policy: DriftPolicy
 ) -> DriftReport:
     """Checks string columns for drift. Raises NotFound if the training set was deleted."""

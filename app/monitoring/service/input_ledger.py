@@ -32,8 +32,8 @@ _COLUMNS_QUERY = """
 SELECT names, min(at) FROM columns JOIN spans USING (digest)
 WHERE digest = ? AND length = ? GROUP BY digest"""
 """Selects a model's column names and the first day that has counts."""
-_COUNTS = "SELECT counts FROM spans WHERE digest = ? AND length = ? AND at = ?"
-_WITHOUT_COUNTS = """
+_COUNTS_QUERY = "SELECT counts FROM spans WHERE digest = ? AND length = ? AND at = ?"
+_DELETE_UNUSED_COLUMNS = """
 DELETE FROM columns WHERE digest = ?
 AND NOT EXISTS (SELECT 1 FROM spans WHERE digest = columns.digest)"""
 
@@ -70,12 +70,12 @@ class InputLedger:
         with transaction(self.path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # make the read-modify-write atomic
             for digest, (names, counts) in merged.items():
-                _check_columns(db, digest, names)
+                _sync_columns(db, digest, names)
                 for length, _ in _SPANS:
                     span, total = (digest, length, now // length * length), counts
-                    previous = db.execute(_COUNTS, span).fetchone()
+                    previous = db.execute(_COUNTS_QUERY, span).fetchone()
                     if previous is not None:
-                        total = counts + _read(previous[0], len(counts))
+                        total = counts + _decode_counts(previous[0], len(counts))
                     data = zlib.compress(total.astype("<i8").tobytes(), 1)
                     db.execute("INSERT OR REPLACE INTO spans VALUES (?, ?, ?, ?)", (*span, data))
             _delete_expired(db, now)
@@ -100,7 +100,7 @@ class InputLedger:
         if not spans:
             return InputHistograms(start, end, {})
         names = orjson.loads(columns[0])
-        total = np.sum([_read(counts, len(names)) for _, counts in spans], axis=0)
+        total = np.sum([_decode_counts(counts, len(names)) for _, counts in spans], axis=0)
         until = min(spans[-1][0] + length, now)
         return InputHistograms(spans[0][0], until, dict(zip(names, total, strict=True)))
 
@@ -121,13 +121,13 @@ class InputLedger:
         names = orjson.loads(columns[0]) if columns else []
         return [
             InputHistograms(
-                at, at + length, dict(zip(names, _read(counts, len(names)), strict=True))
+                at, at + length, dict(zip(names, _decode_counts(counts, len(names)), strict=True))
             )
             for at, counts in spans
         ]
 
 
-def _check_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -> None:
+def _sync_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -> None:
     """Resets a model's counts if its column list changed, for example after an upgrade."""
     data = orjson.dumps(names)
     row = db.execute("SELECT names FROM columns WHERE digest = ?", (digest,)).fetchone()
@@ -144,8 +144,8 @@ def _delete_expired(db: sqlite3.Connection, now: int) -> None:
             f"SELECT DISTINCT digest {clause}", (length, now - retention)
         ).fetchall()
         db.execute(f"DELETE {clause}", (length, now - retention))
-        db.executemany(_WITHOUT_COUNTS, digests)
+        db.executemany(_DELETE_UNUSED_COLUMNS, digests)
 
 
-def _read(data: bytes, columns: int) -> Counts:
+def _decode_counts(data: bytes, columns: int) -> Counts:
     return np.frombuffer(zlib.decompress(data), "<i8").reshape(columns, -1)

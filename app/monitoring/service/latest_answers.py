@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.app.data.service.prediction_table import tables_of
+from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.data.service.served_log import NOT_SHADOW, request_ids
 from tondo.app.monitoring.results.served import LoggedPrediction
 from tondo.app.times import format_time
@@ -26,8 +26,8 @@ _COLUMNS = [
 def latest_answers(lake: MaintainedLake, family: str, limit: int) -> list[LoggedPrediction]:
     """Returns a family's latest predictions, newest first."""
     rows = list[dict[str, Any]]()
-    for table in tables_of(lake, table_name(family)):
-        since = Condition("at", ">=", _start(lake.spans(table, "at"), limit))
+    for table in prediction_tables(lake, table_name(family)):
+        since = Condition("at", ">=", _scan_start_time(lake.spans(table, "at"), limit))
         log = lake.scan(table, columns=_COLUMNS, where=[NOT_SHADOW, since])
         log = log.set_column(0, "at", log.column("at").cast(pa.int64()))
         log = log.append_column("request", request_ids(log))
@@ -36,7 +36,7 @@ def latest_answers(lake: MaintainedLake, family: str, limit: int) -> list[Logged
     return [_to_prediction(family, row) for row in rows[:limit]]
 
 
-def _start(spans: Sequence[ColumnSpan], limit: int) -> int:
+def _scan_start_time(spans: Sequence[ColumnSpan], limit: int) -> int:
     """Returns a start time that covers at least ``limit`` rows, or else the whole log."""
     rows, start = 0, 0
     for span in sorted(spans, key=lambda span: -span.least):

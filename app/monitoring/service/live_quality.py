@@ -18,8 +18,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import load_version_package, request_ids, spine_of
+from tondo.app.data.service.prediction_table import prediction_tables
+from tondo.app.data.service.served_log import load_version_package, request_ids, spine_from_log
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.quality import LiveQuality, VersionQuality
@@ -48,7 +48,7 @@ _UNMEASURABLE_REMARK = (
 
 
 @dataclass(frozen=True, slots=True)
-class Period:
+class EvaluationPeriod:
     """The time range [start, end) of the predictions to evaluate, in UTC µs.
 
     ``every`` is the reporting interval in µs, or 0 to report on the whole range.
@@ -60,7 +60,11 @@ class Period:
 
 
 def live_quality(
-    platform: Platform, family: str, period: Period, within: int, advance: ProgressCallback
+    platform: Platform,
+    family: str,
+    period: EvaluationPeriod,
+    within: int,
+    advance: ProgressCallback,
 ) -> LiveQuality:
     """Computes metrics on labeled predictions for each version of a model family.
 
@@ -69,9 +73,9 @@ def live_quality(
     model = load_project_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
     advance("read the prediction log", 0, 3)
-    logs = logs_of(lake, model, plan, period)
+    logs = read_prediction_logs(lake, model, plan, period)
     advance("find the outcomes", 1, 3)
-    labels = [_outcomes(lake, model, plan, log, within) for log in logs]
+    labels = [_join_labels(lake, model, plan, log, within) for log in logs]
     advance("measure", 2, 3)
     parts = zip(logs, labels, strict=True)
     rows = [row for part in parts for row in _measure_versions(platform, model, *part, period)]
@@ -79,13 +83,15 @@ def live_quality(
     return {"family": family, "metric": model.metric, "within": within, "versions": rows}
 
 
-def logs_of(lake: Lake, model: CanvasModel, plan: ServicePlan, period: Period) -> list[pa.Table]:
+def read_prediction_logs(
+    lake: Lake, model: CanvasModel, plan: ServicePlan, period: EvaluationPeriod
+) -> list[pa.Table]:
     """Returns the predictions by log table. Versions with the same schema share a table."""
     bounds = ((">=", period.start), ("<", period.end))
     where = [Condition("at", op, time) for op, time in bounds if time is not None]
     where.append(Condition("service", "==", plan.name))
     columns = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
-    tables = tables_of(lake, table_name(model.family))
+    tables = prediction_tables(lake, table_name(model.family))
     scans = (lake.scan(name, columns=columns, where=where) for name in tables)
     logs = [log for log in scans if log.num_rows]
     if not logs:
@@ -96,15 +102,15 @@ def logs_of(lake: Lake, model: CanvasModel, plan: ServicePlan, period: Period) -
     return logs
 
 
-def _outcomes(
+def _join_labels(
     lake: Lake, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
 ) -> pa.ChunkedArray:
     """Returns each log row's label, encoded as for training, or null if it is unknown."""
-    spine, rows = model.spine, spine_of(log, plan)
+    spine, rows = model.spine, spine_from_log(log, plan)
     if spine.served:
         rows = pa.table({spine.served: request_ids(log), AT: log.column("at")})
     rows = rows.append_column(_ROW, pa.array(np.arange(log.num_rows)))
-    source = with_table_schema(_source(spine), lake)
+    source = with_table_schema(_label_source(spine), lake)
     fields = (*plan.key_columns, *plan.request_columns)
     # Float fields, such as a distance, cannot be join keys.
     keys = tuple(name for name in fields if source.columns.get(name, "float") != "float")
@@ -127,7 +133,7 @@ def _outcomes(
     return label_column(model, {name: rows.column(column) for name, column in names.items()})
 
 
-def _source(spine: Spine) -> Source:
+def _label_source(spine: Spine) -> Source:
     """Wraps the label table in a source whose rows are available at their event time."""
     table = spine.table
     if isinstance(table, str) or table.at is None:
@@ -148,14 +154,18 @@ def known_outcomes(
     platform: Platform, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
 ) -> Iterator[tuple[Answer, Any, Outcomes]]:
     """Yields each version's output type, row indices and outcomes for the labeled log rows."""
-    labels = _outcomes(platform.lake(), model, plan, log, within)
+    labels = _join_labels(platform.lake(), model, plan, log, within)
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
         output_type = _output_type(platform, model, version)
         indices = np.flatnonzero(has_label & (versions == version))
         if output_type is not None and len(indices):
-            yield output_type, indices, _rows(log.take(indices), labels.take(indices), output_type)
+            yield (
+                output_type,
+                indices,
+                _to_outcomes(log.take(indices), labels.take(indices), output_type),
+            )
 
 
 def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
@@ -179,7 +189,11 @@ def _calibration_error(platform: Platform, family: str, version: int) -> float:
 
 
 def _measure_versions(
-    platform: Platform, model: CanvasModel, log: pa.Table, labels: pa.ChunkedArray, period: Period
+    platform: Platform,
+    model: CanvasModel,
+    log: pa.Table,
+    labels: pa.ChunkedArray,
+    period: EvaluationPeriod,
 ) -> Iterator[VersionQuality]:
     """Yields the quality metrics for each version and time step."""
     times = log.column("at").cast(pa.int64()).to_numpy()
@@ -193,7 +207,7 @@ def _measure_versions(
         metrics, expected = dict[str, float | None](), dict[str, float | None]()
         if output_type is not None and len(labeled):
             metrics = measure(
-                _rows(log.take(labeled), labels.take(labeled), output_type), output_type
+                _to_outcomes(log.take(labeled), labels.take(labeled), output_type), output_type
             )
         if output_type is not None and output_type.kind == "probability":
             scores = log.column(PREDICTION).filter(pa.array(mask)).to_numpy()
@@ -212,7 +226,7 @@ def _measure_versions(
         yield row
 
 
-def _rows(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:
+def _to_outcomes(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:
     requests = log.column("request_id").combine_chunks().dictionary_encode().indices
     return Outcomes(
         label_values(output_type, labels),

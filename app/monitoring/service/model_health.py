@@ -13,8 +13,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.monitoring.policy.model_health import (
     DeploymentFacts,
-    examine,
-    examine_deployment,
+    assess_deployment,
+    assess_version,
     score,
 )
 from tondo.app.monitoring.results.quality import ModelHealth
@@ -44,9 +44,9 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
             record = platform.home.training_sets / version.lineage.training_set / RECORD
             is_rebuildable = bool(version.lineage.training_set) and record.exists()
             gate_failure = gate_block_reason(catalog, gallery, version)
-            findings = list(examine(version, owner, gate_failure, is_rebuildable, now))
+            findings = list(assess_version(version, owner, gate_failure, is_rebuildable, now))
             if facts := facts_by_family.get(name):
-                findings += examine_deployment(facts, name, version.service, now)
+                findings += assess_deployment(facts, name, version.service, now)
             data = [finding.data() for finding in findings]
             rows.append({"model": version.name, "health": score(findings), "findings": data})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))

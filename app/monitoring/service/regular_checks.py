@@ -13,7 +13,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
-from tondo.app.monitoring.policy.default_monitors import monitors_to_change
+from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.retries import backoff
 from tondo.app.slo.policy.service_levels import WINDOW
@@ -21,11 +21,11 @@ from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE
 
 _ACTOR = "platform"
-_RETRY = 2 * MINUTE
+_RETRY_DELAY = 2 * MINUTE
 
 
 @dataclass(frozen=True, slots=True)
-class RegularChecks:
+class PeriodicChecks:
     """Reconciles default monitors and schedules feature consistency checks.
 
     ``check`` starts a consistency check for a feature service. It returns False if another check is
@@ -40,7 +40,7 @@ class RegularChecks:
         """Syncs monitors and starts the most overdue check. Returns whether a check started."""
         deployments = self.catalog.list("Deployment")
         resources = [stored.resource for stored in deployments]
-        if changes := monitors_to_change(resources, self.catalog.list("Monitor")):
+        if changes := plan_monitor_changes(resources, self.catalog.list("Monitor")):
             self.catalog.write(changes, _ACTOR)
         now = self.platform.clock.now()
         requests = SloLedger(self.platform.home.levels).recent_counts(WINDOW, now)
@@ -58,34 +58,34 @@ class RegularChecks:
         next_service = min(due_times, key=due_times.__getitem__, default="")
         if not next_service or now < due_times[next_service]:
             return False
-        attempts = _attempts(self.platform.home, next_service)[0]
+        attempts = _read_attempts(self.platform.home, next_service)[0]
         if not self.check(next_service):
             return False
         self.platform.home.checks.mkdir(parents=True, exist_ok=True)
         write_json_atomically(
-            _path(self.platform.home, next_service), {"count": attempts + 1, "at": now}
+            _attempts_path(self.platform.home, next_service), {"count": attempts + 1, "at": now}
         )
         return True
 
 
 def failed_attempts(home: Home, service: str) -> int:
     """Counts a service's consecutive failed checks, excluding the latest, which may be running."""
-    return max(_attempts(home, service)[0] - 1, 0)
+    return max(_read_attempts(home, service)[0] - 1, 0)
 
 
 def _next_check_time(home: Home, service: str, deployed_at: int) -> int:
     """Returns when a service's next check is due (UTC µs), backing off after failures."""
-    attempts, attempted_at = _attempts(home, service)
+    attempts, attempted_at = _read_attempts(home, service)
     if attempts:
-        return attempted_at + backoff(attempts - 1, _RETRY, DAY)
+        return attempted_at + backoff(attempts - 1, _RETRY_DELAY, DAY)
     last = latest_check(home, service)
     return (deployed_at if last is None else last["at"]) + DAY
 
 
-def _attempts(home: Home, service: str) -> tuple[int, int]:
+def _read_attempts(home: Home, service: str) -> tuple[int, int]:
     """Returns the number of attempts since the last result, and the last attempt time (UTC µs)."""
     try:
-        attempts = orjson.loads(_path(home, service).read_bytes())
+        attempts = orjson.loads(_attempts_path(home, service).read_bytes())
     except (FileNotFoundError, ValueError):
         return 0, 0
     last = latest_check(home, service)
@@ -93,5 +93,5 @@ def _attempts(home: Home, service: str) -> tuple[int, int]:
     return (0, 0) if has_result else (attempts["count"], attempts["at"])
 
 
-def _path(home: Home, service: str) -> Path:
+def _attempts_path(home: Home, service: str) -> Path:
     return home.checks / f"{service}.json.attempts"

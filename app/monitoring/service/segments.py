@@ -20,7 +20,7 @@ MAX_SEGMENTS = 50
 """The maximum number of segments. The segments with the most training rows are selected."""
 Histograms = Mapping[str, Histogram]
 Edges = tuple[float, ...]
-Texts = tuple[tuple[str, ...], Edges]
+StringBins = tuple[tuple[str, ...], Edges]
 """A string column's categories and the bin edges for their integer codes."""
 
 
@@ -49,7 +49,7 @@ def segment_histograms(
     reference: pa.Table,
     window: pa.Table,
     segment: str,
-    columns: Mapping[str, Texts | None],
+    columns: Mapping[str, StringBins | None],
     coded: Collection[str] = (),
 ) -> tuple[Mapping[str, Histograms], Mapping[str, Histograms]]:
     """Returns matching baseline and window histograms, keyed by ``column=value``.
@@ -60,7 +60,8 @@ def segment_histograms(
     segments = dict(_split_by_segment(reference, segment, MAX_SEGMENTS))
     baselines = {
         name: {
-            c: _reference(rows, c, string_bins, c in coded) for c, string_bins in columns.items()
+            c: _build_baseline(rows, c, string_bins, c in coded)
+            for c, string_bins in columns.items()
         }
         for name, rows in segments.items()
     }
@@ -77,8 +78,8 @@ def segment_histograms(
     return baselines, windows
 
 
-def _reference(
-    rows: pa.Table, column: str, string_bins: Texts | None, has_codes: bool
+def _build_baseline(
+    rows: pa.Table, column: str, string_bins: StringBins | None, has_codes: bool
 ) -> Histogram:
     if string_bins is None:
         values = input_values(rows, column)

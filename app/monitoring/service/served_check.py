@@ -169,7 +169,7 @@ def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> Val
     return ValidationVerdict(reason, hint, again=True) if reason else ValidationVerdict()
 
 
-def record_of(
+def get_prediction_record(
     platform: Platform,
     request: str,
     *,
@@ -224,9 +224,9 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
         )
     land(platform, platform.library())
     log_rows = consistency.comparable_rows(
-        plan, lake, served_log.as_logged(row, plan), platform.clock.now()
+        plan, lake, served_log.to_logged_rows(row, plan), platform.clock.now()
     )
-    events = {view.role: _events(lake, view, log_rows) for view in plan.views}
+    events = {view.role: _read_entity_events(lake, view, log_rows) for view in plan.views}
     offline = consistency.recompute_outputs(plan, events, log_rows, partial(rejoin_events, lake))
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
@@ -237,7 +237,7 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
     return features
 
 
-def _events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.Table:
+def _read_entity_events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
     source, keys = view.view.source, log_rows.spine.select(view.key_columns).to_pylist()[0]
     where = [

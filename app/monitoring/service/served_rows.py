@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import NOT_SHADOW, sample_windows, spine_of
+from tondo.app.data.service.prediction_table import prediction_tables
+from tondo.app.data.service.served_log import NOT_SHADOW, sample_windows, spine_from_log
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
@@ -38,7 +38,7 @@ def served_rows(
         )
     # Skip empty tables, which may belong to versions with an incompatible schema.
     rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
-    spine = spine_of(rows, plan).drop_columns([AT])
+    spine = spine_from_log(rows, plan).drop_columns([AT])
     for name in spine.column_names:
         rows = rows.append_column(name, spine.column(name))
     return rows
@@ -61,7 +61,7 @@ def read_predictions(
             columns=columns,
             where=[NOT_SHADOW, *where, Condition("at", ">=", start), Condition("at", "<", end)],
         )
-        for name in tables_of(lake, table_name(family))
+        for name in prediction_tables(lake, table_name(family))
         if set(columns) <= set(lake.describe(name).schema.names)
         for start, end in sample_windows(lake.spans(name, "at"), window)
     ]

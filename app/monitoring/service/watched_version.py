@@ -10,7 +10,7 @@ from tondo.app.catalog.resources import Resource, StoredResource, is_default_mon
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.policy.default_monitors import default_name
+from tondo.app.monitoring.policy.default_monitors import default_monitor_name
 from tondo.training.gallery import Gallery, ModelVersion
 
 
@@ -27,7 +27,7 @@ def watched_version(
         if deployment.resource.spec["family"] == family:
             with suppress(NotFound):  # it has no version yet, so no requests either
                 served_versions[deployment.resource.name] = _served_version(gallery, deployment)
-    defaults = {default_name(name): version for name, version in served_versions.items()}
+    defaults = {default_monitor_name(name): version for name, version in served_versions.items()}
     if is_default_monitor(monitor) and monitor.name in defaults:
         version = defaults[monitor.name]
     else:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.definitions import library_of, with_current_parts
+from tondo.app.catalog.definitions import library_of, refresh_nested_definitions
 from tondo.app.catalog.differences import changed_fields
 from tondo.app.catalog.history import earlier_generation
 from tondo.app.catalog.names import with_own_names
@@ -127,7 +127,9 @@ def open_undo(
     with control(platform, who) as commands:
         with platform.catalog() as catalog:
             number, resource = earlier_generation(catalog, kind, name, generation)
-            resources = with_current_parts(resource, [stored.resource for stored in catalog.list()])
+            resources = refresh_nested_definitions(
+                resource, [stored.resource for stored in catalog.list()]
+            )
         check(platform, resources)
         arguments = {**apply_arguments(resources, []), "is_undo": True}
         planned = _plan_change(platform, commands, resources, arguments)
@@ -145,7 +147,7 @@ def _plan_change(
     if _has_hidden_projects(platform):
         planned, _ = _plan_locally(platform, resources, whole, is_undo=is_undo)
     else:
-        planned = _with_references(platform, resources, commands.ask("plan", arguments))
+        planned = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
             planned = _with_warnings(planned, leftover_warnings(platform, resources, whole))
     return PlannedChange(platform, commands, arguments, resources, planned)
@@ -164,7 +166,7 @@ def _with_consequences(
     return [{**c, "consequences": consequences.get((c["kind"], c["name"]), [])} for c in changes]
 
 
-def _with_references(
+def _with_local_warnings(
     platform: Platform, resources: Sequence[Resource], planned: ChangeSet
 ) -> ChangeSet:
     """Adds warnings that the control plane cannot compute: unknown names and missing history."""
@@ -222,7 +224,7 @@ def _plan_locally(
     data: ChangeSet = {**planned.data(), "position": position}
     if not is_undo:
         data = _with_warnings(data, leftover_warnings(platform, resources, whole))
-    return _with_references(platform, resources, data), current
+    return _with_local_warnings(platform, resources, data), current
 
 
 def preview_library(platform: Platform, path: Path) -> Library:

@@ -39,10 +39,10 @@ def with_history_notes(
             view = views[change["name"]].definition
             tables = set(platform.tables()) if tables is None else tables
             if isinstance(view, FeatureView) and view.source.table in tables:
-                notes += _notes(platform, view)
+                notes += _view_notes(platform, view)
             elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
                 with suppress(TondoError, ModuleNotFoundError):  # reported at read time
-                    notes += _notes(platform, view)
+                    notes += _view_notes(platform, view)
         elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
             notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
@@ -84,7 +84,7 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
             yield f"the {table.rows:,} stored rows of {source.table} lack {', '.join(new_columns)}"
 
 
-def _notes(platform: Platform, view: FeatureView) -> Iterator[str]:
+def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
     # Imported lazily so that plans without tables don't load the Parquet libraries.
     from tondo.features.offline.column_history import missing_history
     from tondo.features.offline.lake import with_table_schema

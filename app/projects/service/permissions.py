@@ -31,11 +31,11 @@ def resolve_resources(
     serialized document is ignored, because the platform executes the code at that path.
     """
     resources = [
-        each if isinstance(each, Resource) else _from_document(each, number)
+        each if isinstance(each, Resource) else _parse_document(each, number)
         for number, each in enumerate(documents)
     ]
     with platform.catalog() as catalog:
-        current = _current(catalog)
+        current = _resources_by_address(catalog)
     for project in {each.project for each in resources}:
         require_role(who, Role.VIEWER, project)
     former, resolved = _former_resources(platform, who), []
@@ -64,7 +64,7 @@ def resolve_resources(
     return resolved
 
 
-def _from_document(document: Any, number: int) -> Resource:
+def _parse_document(document: Any, number: int) -> Resource:
     resource = read_document(document, f"resources[{number}]")
     return replace(resource, project=resource_project(resource, {}), origin="")
 
@@ -91,7 +91,7 @@ def _check_external_locations(
             )
 
 
-def _current(catalog: Catalog) -> dict[str, Resource]:
+def _resources_by_address(catalog: Catalog) -> dict[str, Resource]:
     return {stored.resource.address: stored.resource for stored in catalog.list()}
 
 
@@ -100,7 +100,7 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
     if who.may(Role.OPERATOR, EVERYWHERE):
         return
     with platform.catalog() as catalog:
-        current = _current(catalog)
+        current = _resources_by_address(catalog)
     resources = {resource.address: resource for resource in change.resources}
     with platform.gallery() as gallery:
         families = gallery.families()

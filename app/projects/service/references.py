@@ -23,8 +23,10 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
         projects = {f"ModelFamily/{family}": "" for family in gallery.families()}
-        projects |= {s.resource.address: s.resource.project for s in catalog.list(*_NAMEABLE)}
-        metrics = list(_unknown_metrics(gallery, resources))
+        projects |= {
+            s.resource.address: s.resource.project for s in catalog.list(*_REFERENCED_KINDS)
+        }
+        metrics = list(_metric_warnings(gallery, resources))
     projects |= {resource.address: resource.project for resource in resources}
     unknown = [
         (resource, *reference)
@@ -42,7 +44,7 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
 
 _MAX_WARNINGS = 5
 """The maximum number of detailed warnings, which are slow to compute in large projects."""
-_NAMEABLE = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
+_REFERENCED_KINDS = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
 
 
 def _exists(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
@@ -69,19 +71,19 @@ def _reference_warning(
     return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"
 
 
-def _unknown_metrics(gallery: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
+def _metric_warnings(gallery: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
     """Warns about metrics in rule conditions that no registered model version has."""
     rules = [each for each in resources if each.kind == "Rule" and each.spec["only_if"]]
     if not rules or not gallery.families():
         return
     for rule in rules:
         for name in sorted(metrics_in(rule.spec["only_if"])):
-            if problem := _unknown_metric(gallery, name):
+            if problem := _metric_warning(gallery, name):
                 prefix = location_prefix(rule, "spec", "only_if")
                 yield f"{prefix}{rule.address}: {problem}"
 
 
-def _unknown_metric(gallery: Gallery, name: str) -> str:
+def _metric_warning(gallery: Gallery, name: str) -> str:
     """Returns a warning for an unknown metric, or an empty string if a version has it."""
     try:
         versions = gallery.search(Search(sort=name, limit=1))

@@ -175,9 +175,9 @@ class _NameChecker:
             )
         if condition := rule.spec["only_if"]:
             yield from ((("only_if",), problem) for problem in self._check_condition(condition))
-            yield from ((("only_if",), problem) for problem in self._foreign_metrics(rule))
+            yield from ((("only_if",), problem) for problem in self._check_metrics(rule))
 
-    def _foreign_metrics(self, rule: Resource) -> Iterator[str]:
+    def _check_metrics(self, rule: Resource) -> Iterator[str]:
         """Warns about standard metrics that do not apply to any model the rule matches."""
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))

@@ -44,7 +44,7 @@ class DataUsage:
 
 
 @dataclass(frozen=True, slots=True)
-class Addition:
+class IncomingData:
     """The row count and stored size of incoming data. ``bytes`` is 0 if unknown."""
 
     rows: int = 0
@@ -75,7 +75,7 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
 
 
 def find_quota_violation(
-    quotas: DataQuotas, project: str, usage: DataUsage, addition: Addition, now: int
+    quotas: DataQuotas, project: str, usage: DataUsage, addition: IncomingData, now: int
 ) -> QuotaViolation | None:
     """Returns the violation that would take longest to clear, or None if the data fits."""
     violations = [
@@ -104,7 +104,7 @@ def _check_row_limit(
             f"Retrying will not help. Send fewer rows, or {RAISE_QUOTA}.",
             is_too_large=True,
         )
-    wait_s = _seconds_until(usage, limit - rows, now)
+    wait_s = _retry_after_seconds(usage, limit - rows, now)
     hours, minutes = divmod(-(-wait_s // 60), 60)
     return QuotaViolation(
         f"project {project} has received {usage.rows:,} of {limit:,} rows in the last 24 hours "
@@ -114,7 +114,7 @@ def _check_row_limit(
     )
 
 
-def _seconds_until(usage: DataUsage, rows: int, now: int) -> int:
+def _retry_after_seconds(usage: DataUsage, rows: int, now: int) -> int:
     """Returns the seconds until the 24-hour row count drops to ``rows``, to within a minute."""
     starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
     index = bisect_left(starts, True, key=lambda start: usage.rows_since(start) <= rows)

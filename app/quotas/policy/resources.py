@@ -30,11 +30,11 @@ DEFAULT_RESOURCE_LIMITS: Mapping[str, int] = {
     "views": 20_000,
 }
 """Default limits that protect other projects from accidental overuse."""
-_Amounts = Counter[tuple[str, str]]
+_ResourceCounts = Counter[tuple[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Excess:
+class _LimitViolation:
     """A resource count that exceeds a project's quota or the default limit."""
 
     project: str
@@ -47,7 +47,7 @@ class _Excess:
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change increases a resource count beyond its limit."""
     previous = _count_resources(list(before))
-    for violation in _excesses(after):
+    for violation in _find_violations(after):
         if violation.count > previous[violation.project, violation.what]:
             raise QuotaTooSmall(
                 f"project {violation.project} is limited to {violation.limit:,} {violation.what} "
@@ -58,9 +58,9 @@ def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
 
 def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change gives a project a higher tier than its quota allows."""
-    previous = _tiers(before)
+    previous = _project_tiers(before)
     quotas = [resource for resource in after if resource.kind == "Quota"]
-    for name, tier in _tiers(after).items():
+    for name, tier in _project_tiers(after).items():
         for address, quota in quotas_of(quotas, name).items():
             if quota.tier is not None and tier < min(quota.tier, previous.get(name, 4)):
                 raise QuotaTooSmall(
@@ -71,12 +71,12 @@ def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
 
 def over_limit_warnings(resources: Sequence[Resource]) -> Iterator[str]:
     """Yields a warning for each limit that a project exceeds."""
-    for violation in _excesses(resources):
+    for violation in _find_violations(resources):
         usage = f"project {violation.project} has {violation.count:,} {violation.what}"
         yield f"{usage}, more than {violation.address} allows"
 
 
-def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
+def _project_tiers(resources: Iterable[Resource]) -> dict[str, int]:
     """Returns each project's tier, using the default if it has no Project resource."""
     tiers: dict[str, int] = {}
     for resource in resources:
@@ -101,9 +101,9 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
     return addresses
 
 
-def _count_resources(resources: Sequence[Resource]) -> _Amounts:
+def _count_resources(resources: Sequence[Resource]) -> _ResourceCounts:
     """Counts resources by project and quota field, including stream partitions."""
-    counts: _Amounts = Counter()
+    counts: _ResourceCounts = Counter()
     exempt = _default_monitors(resources)
     for resource in resources:
         if resource.address in exempt:
@@ -115,7 +115,7 @@ def _count_resources(resources: Sequence[Resource]) -> _Amounts:
     return counts
 
 
-def _excesses(resources: Sequence[Resource]) -> Iterator[_Excess]:
+def _find_violations(resources: Sequence[Resource]) -> Iterator[_LimitViolation]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
     counts = _count_resources(resources)
     limits = {project: quotas_of(quotas, project) for project, _ in counts}
@@ -129,4 +129,4 @@ def _excesses(resources: Sequence[Resource]) -> Iterator[_Excess]:
         )
         for address, limit in (explicit or defaults).items():
             if count > limit:
-                yield _Excess(project, field, count, limit, address)
+                yield _LimitViolation(project, field, count, limit, address)

@@ -68,6 +68,6 @@ def exhausted_quota_reason(
     return ""
 
 
-def deployments_of(resources: Iterable[Resource]) -> Counter[str]:
+def count_deployments(resources: Iterable[Resource]) -> Counter[str]:
     """Counts deployments per project."""
     return Counter(resource.project for resource in resources if resource.kind == "Deployment")

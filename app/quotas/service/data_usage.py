@@ -20,7 +20,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
-from tondo.app.quotas.service.footprints import Footprints
+from tondo.app.quotas.service.footprints import FootprintCache
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, loads
@@ -28,7 +28,7 @@ from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
-_SAMPLED_EVENTS = 32
+_EVENT_SAMPLE_SIZE = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class _Partition:
         count = min(self.end - landed, self.events_since(start))
         if count <= 0:
             return 0
-        sample = self.log.read(self.number, self.end - count, _SAMPLED_EVENTS)
+        sample = self.log.read(self.number, self.end - count, _EVENT_SAMPLE_SIZE)
         size = sum(len(orjson.dumps(dict(event.row), default=str)) for event in sample)
         return size * count // max(len(sample), 1)
 
@@ -70,8 +70,8 @@ class _Definitions:
 
     @classmethod
     def read(cls, catalog: Catalog, project: str) -> _Definitions:
-        revision, current = catalog.revision(), _sources(catalog.resources("Source"))
-        sources = [*_sources(catalog.replaced("Source")), *current]
+        revision, current = catalog.revision(), _sources_with_projects(catalog.resources("Source"))
+        sources = [*_sources_with_projects(catalog.replaced("Source")), *current]
         return cls(
             revision,
             frozenset(source.table for source in _owned_sources(sources, "table", project)),
@@ -87,7 +87,7 @@ class UsageMeter:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._lake: tuple[MaintainedLake, Footprints] | None = None
+        self._lake: tuple[MaintainedLake, FootprintCache] | None = None
         self._definitions: dict[str, _Definitions] = {}
         self._logs: dict[tuple[str, int], Any] = {}
 
@@ -121,7 +121,7 @@ class UsageMeter:
             if not self._platform.has_lake:
                 return {}, []
             lake = self._platform.lake()
-            self._lake = lake, Footprints(lake, self._platform.home.run / "footprints")
+            self._lake = lake, FootprintCache(lake, self._platform.home.run / "footprints")
         (lake, footprints), definitions = self._lake, self._definitions_of(project)
         ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
@@ -181,7 +181,7 @@ def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict
         }
 
 
-def counted_snapshots(platform: Platform) -> frozenset[int]:
+def quota_pinned_snapshots(platform: Platform) -> frozenset[int]:
     """Returns the snapshots that must not expire because ``rows_per_day`` still needs them."""
     if platform.settings.lake.snapshots_h * HOUR >= DAY or not platform.has_lake:
         return frozenset()
@@ -198,7 +198,7 @@ def counted_snapshots(platform: Platform) -> frozenset[int]:
     return frozenset(id for id in ids if id is not None)
 
 
-def _sources(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
+def _sources_with_projects(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
     """Returns a (project, definition) pair for each source."""
     definitions = ((resource.project, resource.definition) for resource in resources)
     return [(project, each) for project, each in definitions if isinstance(each, Source)]

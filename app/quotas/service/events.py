@@ -16,9 +16,9 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import (
-    Addition,
     DataQuotas,
     DataUsage,
+    IncomingData,
     QuotaViolation,
     data_quotas_of,
     find_quota_violation,
@@ -28,7 +28,7 @@ from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.errors import OverQuota, TooLargeForQuota
 
 _MAX_AGE = 5 * SECOND
-_MAX_AGE_TO_REFUSE = SECOND
+_MAX_AGE_FOR_REJECTION = SECOND
 _PAUSE_FACTOR = 10
 """The minimum pause between measurements, as a multiple of the last one's duration."""
 _IDLE_TIMEOUT = 10 * MINUTE
@@ -41,7 +41,7 @@ class EventQuotas:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._quotas: dict[str, tuple[str, DataQuotas]] = {}
-        self._budgets: dict[str, _Budget] = {}
+        self._budgets: dict[str, _QuotaTracker] = {}
 
     def of(self, catalog: Catalog, project: str) -> DataQuotas:
         """Returns a project's data quotas. The result is cached until the catalog changes."""
@@ -52,7 +52,7 @@ class EventQuotas:
         return cached[1]
 
     @contextmanager
-    def admit_batch(self, project: str, quotas: DataQuotas, batch: Addition) -> Iterator[None]:
+    def admit_batch(self, project: str, quotas: DataQuotas, batch: IncomingData) -> Iterator[None]:
         """Reserves quota for a batch while the caller appends it.
 
         Raises OverQuota if a later retry can succeed, TooLarge if the batch alone exceeds the daily
@@ -63,7 +63,7 @@ class EventQuotas:
                 budget.expire()  # the cached usage will not include these events
             yield
             return
-        budget = self._budgets.setdefault(project, _Budget(self._platform, project))
+        budget = self._budgets.setdefault(project, _QuotaTracker(self._platform, project))
         budget.reserve(quotas, batch)
         try:
             yield
@@ -76,7 +76,7 @@ class EventQuotas:
             budget.close_if_idle()
 
 
-class _Budget:
+class _QuotaTracker:
     """Tracks a project's last measured usage and the events admitted since then."""
 
     def __init__(self, platform: Platform, project: str) -> None:
@@ -87,21 +87,21 @@ class _Budget:
         self._usage: DataUsage | None = None
         self._measured_at = self._pause = 0
         self._is_expired = True
-        self._in_flight = self._unmeasured = Addition()
+        self._in_flight = self._unmeasured = IncomingData()
 
-    def reserve(self, quotas: DataQuotas, batch: Addition) -> None:
+    def reserve(self, quotas: DataQuotas, batch: IncomingData) -> None:
         with self._lock:
-            violation = self._refusal(quotas, batch, _MAX_AGE)
+            violation = self._find_violation(quotas, batch, _MAX_AGE)
             if violation is not None:
-                violation = self._refusal(quotas, batch, _MAX_AGE_TO_REFUSE)
+                violation = self._find_violation(quotas, batch, _MAX_AGE_FOR_REJECTION)
             if violation is not None:
-                raise _error_of(violation)
+                raise _violation_error(violation)
             self._in_flight = _add(self._in_flight, batch)
             self._unmeasured = _add(self._unmeasured, batch)
 
-    def finish(self, batch: Addition) -> None:
+    def finish(self, batch: IncomingData) -> None:
         with self._lock:
-            self._in_flight = _add(self._in_flight, Addition(-batch.rows, -batch.bytes))
+            self._in_flight = _add(self._in_flight, IncomingData(-batch.rows, -batch.bytes))
 
     def expire(self) -> None:
         self._is_expired = True
@@ -116,7 +116,9 @@ class _Budget:
         finally:
             self._lock.release()
 
-    def _refusal(self, quotas: DataQuotas, batch: Addition, max_age: int) -> QuotaViolation | None:
+    def _find_violation(
+        self, quotas: DataQuotas, batch: IncomingData, max_age: int
+    ) -> QuotaViolation | None:
         measurement, pending, now = self._measure(max_age), self._unmeasured, self._clock.now()
         usage = replace(
             measurement,
@@ -124,7 +126,7 @@ class _Budget:
             log_bytes=measurement.log_bytes + pending.bytes,
         )
         # Only check the row count: request size is a poor estimate of compressed size.
-        return find_quota_violation(quotas, self._project, usage, Addition(batch.rows), now)
+        return find_quota_violation(quotas, self._project, usage, IncomingData(batch.rows), now)
 
     def _measure(self, max_age: int) -> DataUsage:
         """Returns a recent measurement, or the last successful one if the lake is down."""
@@ -147,11 +149,11 @@ class _Budget:
         return self._usage
 
 
-def _add(left: Addition, right: Addition) -> Addition:
-    return Addition(left.rows + right.rows, left.bytes + right.bytes)
+def _add(left: IncomingData, right: IncomingData) -> IncomingData:
+    return IncomingData(left.rows + right.rows, left.bytes + right.bytes)
 
 
-def _error_of(violation: QuotaViolation) -> TondoError:
+def _violation_error(violation: QuotaViolation) -> TondoError:
     hint = f"{violation.hint} No event was appended."
     if violation.wait_s:
         return OverQuota(violation.what, hint, violation.wait_s)

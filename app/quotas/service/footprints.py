@@ -13,7 +13,7 @@ from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.system.files import atomic_write, unique_temporary
 
 
-class Footprints:
+class FootprintCache:
     """A memory and disk cache of table footprints. The files in ``folder`` are safe to delete."""
 
     def __init__(self, lake: MaintainedLake, folder: Path) -> None:

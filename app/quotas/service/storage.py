@@ -13,7 +13,12 @@ import pyarrow.parquet as pq
 
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.installation.compose import Platform
-from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, find_quota_violation
+from tondo.app.quotas.policy.data import (
+    DataQuotas,
+    IncomingData,
+    data_quotas_of,
+    find_quota_violation,
+)
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
@@ -43,7 +48,7 @@ class StorageQuota:
             stored = catalog.find(kind, name)
         return cls.of(platform, "" if stored is None else stored.resource.project)
 
-    def check(self, addition: Addition) -> None:
+    def check(self, addition: IncomingData) -> None:
         """Raises Conflict if the addition would exceed a quota."""
         if not self.quotas:
             return
@@ -55,7 +60,7 @@ class StorageQuota:
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
         """Raises Conflict if storing the tables would exceed a quota."""
-        if self.quotas and (addition := _size_of(tables)).rows:
+        if self.quotas and (addition := _measure_tables(tables)).rows:
             self.check(addition)
 
     def check_files(self, files: Sequence[TypedRows]) -> None:
@@ -84,16 +89,16 @@ class StorageQuota:
         validator = RowValidator(intake.source, max_event_time, tolerance, intake.is_first)
         with known_rows(lake, intake.source, again) as stored_rows:
             tables = (table for file in intake.todo for table in file.tables())
-            accepted = _size_of(
+            accepted = _measure_tables(
                 validator.accept(table, "", None if span else stored_rows) for table in tables
             )
-        rejected = _size_of(validator.dead)
+        rejected = _measure_tables(validator.dead)
         if accepted.rows or rejected.rows:
             rows = accepted.rows + rejected.rows - validator.counts["unexpected"]  # counted twice
-            self.check(Addition(rows, accepted.bytes + rejected.bytes))
+            self.check(IncomingData(rows, accepted.bytes + rejected.bytes))
 
 
-def _size_of(tables: Iterable[pa.Table]) -> Addition:
+def _measure_tables(tables: Iterable[pa.Table]) -> IncomingData:
     """Returns the tables' total row count and their size as compressed Parquet."""
     rows = size = 0
     for table in tables:
@@ -101,4 +106,4 @@ def _size_of(tables: Iterable[pa.Table]) -> Addition:
             sink = pa.MockOutputStream()
             pq.write_table(table, sink, compression="zstd")
             rows, size = rows + table.num_rows, size + sink.size()
-    return Addition(rows, size)
+    return IncomingData(rows, size)

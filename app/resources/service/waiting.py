@@ -9,7 +9,7 @@ from tondo.app.catalog.results import (
     ResourceDocument,
 )
 from tondo.app.diagnostics.results.status import ProcessStatus
-from tondo.app.diagnostics.service.status import is_leaving
+from tondo.app.diagnostics.service.status import is_draining_row
 from tondo.app.errors import NotFound, Unavailable
 
 DELETED = "deleted"
@@ -26,7 +26,7 @@ def wait_for(
     deadline = time.monotonic() + timeout_s
     while True:
         resource = fetch()
-        if any(_holds(resource, each) for each in (condition, *alternatives)):
+        if any(_is_condition_met(resource, each) for each in (condition, *alternatives)):
             return
         if time.monotonic() >= deadline:
             raise _timeout_error(resource, condition, timeout_s)
@@ -50,7 +50,7 @@ def wait_until_deleted(
             resource = fetch()
         except NotFound:
             remaining = [
-                row["process"] for row in fetch_status() if is_leaving(row["process"], model)
+                row["process"] for row in fetch_status() if is_draining_row(row["process"], model)
             ]
             if not remaining:
                 return
@@ -66,7 +66,7 @@ def wait_until_deleted(
         time.sleep(_POLL_SECONDS)
 
 
-def _holds(resource: ResourceDocument, condition: str) -> bool:
+def _is_condition_met(resource: ResourceDocument, condition: str) -> bool:
     status, name = resource["status"], condition.lower()
     if status["observedGeneration"] < resource["metadata"]["generation"] and status["phase"]:
         return False

@@ -14,7 +14,7 @@ from tondo.app.terminal.output import (
     OutputOption,
     align_columns,
     as_yaml,
-    cell,
+    format_cell,
     format_count,
     format_short_time,
     say,
@@ -107,11 +107,11 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
 @app.command()
 def cancel(run: Run, output: OutputOption = Output.table) -> None:
     """Cancel a training run without registering a version."""
-    from tondo.app.catalog.run_status import OPEN
+    from tondo.app.catalog.run_status import ACTIVE_PHASES
 
     current = current_client().run(run)
     name = current["run"]
-    if current["phase"] not in OPEN:
+    if current["phase"] not in ACTIVE_PHASES:
         say(f"nothing to do: {name} has ended ({current['phase'].lower()})")
         return
     with progress(f"cancel {name}"):
@@ -124,9 +124,11 @@ def _format_status(row: RunState) -> str:
 
 
 def _format_comparison(names: list[str], data: RunComparison, *, show_equal: bool) -> str:
-    rows = [[row["name"], *map(cell, row["values"])] for row in data["different"]]
+    rows = [[row["name"], *map(format_cell, row["values"])] for row in data["different"]]
     if show_equal:
-        rows += [[name, *[cell(value)] * len(names)] for name, value in data["equal"].items()]
+        rows += [
+            [name, *[format_cell(value)] * len(names)] for name, value in data["equal"].items()
+        ]
     lines = align_columns([["VALUE", *names], *rows]) if rows else ["no difference"]
     if data["equal"] and not show_equal:
         lines.append(f"{format_count(len(data['equal']), 'value')} equal (--equal lists them)")

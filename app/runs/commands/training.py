@@ -13,7 +13,14 @@ import typer
 
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import current_client, parse_pairs
-from tondo.app.terminal.output import Output, OutputOption, cell, is_confirmed, note, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    format_cell,
+    is_confirmed,
+    note,
+    show_one,
+)
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
@@ -109,15 +116,15 @@ def run_training(
             is_local = True
             note(f"training in this process, as {reason} (--job trains on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
-        run = current_client()._run_to_end(
-            model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_leave
+        run = current_client()._run_to_completion(
+            model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_detach
         )
     for view in run.get("toMaterialize", ()):
         note(f"{view} is not online yet: tondo features materialize {view}")
     return run
 
 
-def _cancel_or_leave(run_id: str) -> None:
+def _cancel_or_detach(run_id: str) -> None:
     """Cancels the run, after asking for confirmation if a terminal is attached."""
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
         is_terminal = sys.stdin.isatty() and sys.stderr.isatty()
@@ -134,15 +141,15 @@ def train_text(done: TrainingResult | FinishedRun) -> str:
     if done.get("nothingToDo"):
         return done["why"]
     verdict = "may be promoted" if done["promotable"] else "is held"
-    value = f"{done['metric']} {cell(done['value'])}"
+    value = f"{done['metric']} {format_cell(done['value'])}"
     lines = [f"{done['family']}:{done['version']}  {value}", f"{verdict}: {done['why']}"]
     if done["version"] is None:
         lines = [f"{done['family']}  {value}" if done["value"] is not None else done["family"]]
         lines += [f"{done['why']}; no version was registered"]
     lines += [f"from the cache: {', '.join(done['cached'])}"] if done["cached"] else []
     lines += done["remarks"]
-    lines += [f"left out: {left_out_text(done['leftOut'])}"] if done["leftOut"] else []
-    lines += [f"{service}: {cell(value)}" for service, value in done["baselines"].items()]
+    lines += [f"left out: {format_omitted_features(done['leftOut'])}"] if done["leftOut"] else []
+    lines += [f"{service}: {format_cell(value)}" for service, value in done["baselines"].items()]
     lines += ["it is champion now"] if done["promoted"] else []
     lines += [f"no plot: {done['noPlot']}"] if done["noPlot"] else []
     lines += [f"report: {done['report']}"] if done["report"] else []
@@ -150,7 +157,7 @@ def train_text(done: TrainingResult | FinishedRun) -> str:
     return "\n".join(lines)
 
 
-def left_out_text(features: Sequence[str]) -> str:
+def format_omitted_features(features: Sequence[str]) -> str:
     """Formats the features that a model omits, with the reason."""
     kinds = "timestamps, maps, and high-cardinality or all-null strings"
     return f"{', '.join(features)} ({kinds})"

@@ -22,7 +22,7 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
-    cell,
+    format_cell,
     format_count,
     show_one,
 )
@@ -103,14 +103,20 @@ def tune_text(search: TuningSummary) -> str:
     cells = [
         [
             str(row["trial"]),
-            *(cell(row[name]) for name in ("value", "noise", "rounds")),
+            *(format_cell(row[name]) for name in ("value", "noise", "rounds")),
             f"{row['seconds']:.1f}",
             *(_format_value(row["parameters"].get(name)) for name in names),
         ]
         for row in rows[:_MAX_TRIALS_SHOWN]
     ]
     return "\n".join(
-        [*align_columns([header, *cells]), "", *_summary_lines(search), _verdict(search), ""]
+        [
+            *align_columns([header, *cells]),
+            "",
+            *_summary_lines(search),
+            _format_best_trial(search),
+            "",
+        ]
     )
 
 
@@ -125,11 +131,11 @@ def _summary_lines(search: TuningSummary) -> list[str]:
     return lines + [f"trial {number} failed: {reason}" for reason, number in failed.items()]
 
 
-def _verdict(search: TuningSummary) -> str:
+def _format_best_trial(search: TuningSummary) -> str:
     best = f"trial {search['best']} is the best"
     tied_trials = [str(number) for number in search["alike"]]
     return f"{best}; statistically tied with: {', '.join(tied_trials)}" if tied_trials else best
 
 
 def _format_value(value: Any) -> str:
-    return f"{value:.4g}" if isinstance(value, float) else cell(value)
+    return f"{value:.4g}" if isinstance(value, float) else format_cell(value)

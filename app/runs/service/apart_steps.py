@@ -21,7 +21,7 @@ from tondo.app.installation.jobs.submitters import inherited_variables
 from tondo.app.installation.other_nodes import pin_to_home
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
-from tondo.app.runs.service.trainers import trainer_of
+from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.errors import Unavailable
 from tondo.features.system.child_failure import ChildFailure
@@ -129,7 +129,7 @@ def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
 
     model = replace(load_model(Path(request["file"])), **read("settings"))
     platform = open_platform(home=Path(request["home"]))
-    trainer = LazyTrainer(lambda: trainer_of(platform, model, platform.cluster()))
+    trainer = LazyTrainer(lambda: create_trainer(platform, model, platform.cluster()))
     frame, clock = read("frame"), platform.clock
     context = RunContext(model, frame, request["run"], folder.parent, trainer, clock, silent)
     function = getattr(model, request["step"]) or getattr(steps, request["step"])

@@ -22,9 +22,9 @@ from tondo.features.system.compute_time import ComputeMeter, ComputeTime
 
 USAGE_FILE = "compute.json"
 """The file in a run's folder that stores its compute time."""
-_UNRECORDED = "compute"
+_UNRECORDED_DIR = "compute"
 """The folder of ``TIME-RANDOM-FAMILY.json`` usage files for training outside a run."""
-_SAVE_EVERY_S = 2.0
+_SAVE_INTERVAL_S = 2.0
 
 
 @dataclass(slots=True, eq=False)
@@ -73,14 +73,14 @@ _process = _ProcessMeter()
 @contextmanager
 def track_usage(file: Path) -> Iterator[Usage]:
     """Adds the block's compute time to ``file``, every few seconds and on exit."""
-    usage, stop = Usage(saved_usage(file) or ComputeTime()), threading.Event()
+    usage, stop = Usage(load_usage(file) or ComputeTime()), threading.Event()
 
     def save() -> None:
         with suppress(OSError):  # the training itself reports a full disk
             write_json_atomically(file, usage.total())
 
     def save_periodically() -> None:
-        while not stop.wait(_SAVE_EVERY_S):
+        while not stop.wait(_SAVE_INTERVAL_S):
             save()
 
     saver = threading.Thread(target=save_periodically, name="tondo:usage", daemon=True)
@@ -96,7 +96,7 @@ def track_usage(file: Path) -> Iterator[Usage]:
 
 def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
     """Returns a new usage file path for training outside a run, such as a rebuild."""
-    folder, now = home.training / _UNRECORDED, clock.now()
+    folder, now = home.training / _UNRECORDED_DIR, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
     for started_at, _, file in _unrecorded_files(home):
         if started_at < now - WINDOW:
@@ -107,17 +107,17 @@ def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
 def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
     """Yields (family, compute time) for training outside a run, from ``since`` (UTC µs) on."""
     for started_at, family, file in _unrecorded_files(home):
-        if started_at >= since and (time := saved_usage(file)) is not None:
+        if started_at >= since and (time := load_usage(file)) is not None:
             yield family, time
 
 
 def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:
-    for file in (home.training / _UNRECORDED).glob("[0-9]*-*-*.json"):
+    for file in (home.training / _UNRECORDED_DIR).glob("[0-9]*-*-*.json"):
         started_at, _, family = file.stem.split("-", 2)
         yield int(started_at), family, file
 
 
-def saved_usage(file: Path) -> ComputeTime | None:
+def load_usage(file: Path) -> ComputeTime | None:
     """Reads the compute time from a usage file. Returns None if it is missing or invalid."""
     try:
         return ComputeTime(**orjson.loads(file.read_bytes()))

@@ -15,7 +15,7 @@ from tondo.features.durations import SECOND, duration
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
 
-_WATCH_SECONDS = 0.2
+_POLL_INTERVAL_S = 0.2
 
 
 def run_limited(
@@ -34,7 +34,7 @@ def run_limited(
         try:
             while True:
                 with suppress(subprocess.TimeoutExpired):
-                    return process.wait(_WATCH_SECONDS), ""
+                    return process.wait(_POLL_INTERVAL_S), ""
                 if time_limit and time.monotonic() - started > time_limit / SECOND:
                     return 1, f"exceeded its time limit of {duration(time_limit)}"
                 if memory and tree_resident_bytes(psutil.Process(process.pid)) > memory:

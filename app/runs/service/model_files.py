@@ -11,7 +11,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.user_errors import user_errors
@@ -26,19 +26,19 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     and the latest upload. Raises NotFound.
     """
     if project is not None:
-        return _find(platform, family, [project.resolve()])
+        return _find_model_file(platform, family, [project.resolve()])
     with platform.catalog() as catalog:
         applied = catalog.find("ModelFamily", family)
     origin = Path(applied.resource.origin) if applied and applied.resource.origin else None
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
     with platform.catalog() as catalog:
-        folders = _projects(catalog, applied.resource.project if applied else "")
+        folders = _search_folders(catalog, applied.resource.project if applied else "")
     try:
-        return _find(platform, family, [folder for folder in folders if folder.is_dir()])
+        return _find_model_file(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
         if (uploaded := latest_uploaded_project(platform, family)) is not None:
-            return _find(platform, family, [uploaded])
+            return _find_model_file(platform, family, [uploaded])
         if origin is None or origin.exists():
             raise error from None
         what = f"the file of the model {family!r} no longer exists: {origin}"
@@ -70,7 +70,7 @@ def project_upload_dir(home: Home, run_id: str) -> Path:
     return home.training / run_id / "project"
 
 
-def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
+def _find_model_file(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
     """Finds a family's model file, also trying the name without its project prefix."""
     with user_errors(*folders):
         try:
@@ -78,12 +78,12 @@ def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
         except NotFound:
             short_name, names = family.partition(".")[2], platform.names("ModelFamily")
             for folder in folders if short_name else ():
-                if names.own(project_here(folder), "ModelFamily", short_name) == family:
+                if names.own(detect_project(folder), "ModelFamily", short_name) == family:
                     return find_model(short_name, [folder])
             raise
 
 
-def _projects(catalog: Catalog, project: str) -> list[Path]:
+def _search_folders(catalog: Catalog, project: str) -> list[Path]:
     """Returns the folders to search. Other projects are excluded, because searching runs code."""
     cwd = Path.cwd()
     projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
@@ -98,7 +98,7 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     with user_errors(import_folders(file)[1]):
         model = load_model(file)
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
-    project = project_here(project_of(file))
+    project = detect_project(project_of(file))
     if not project:
         return model
     spine = model.spine

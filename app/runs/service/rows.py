@@ -109,10 +109,10 @@ class RowSource:
         for plan in sorted(plans.values(), key=lambda p: -len(p.outputs)):
             if not any(covers(frame.plan, plan) for frame in frames.values()):
                 self.report(Progress(f"join {plan.name}"))
-                frames[plan.name] = self._frame(plan, spine)
+                frames[plan.name] = self._build_frame(plan, spine)
         return frames
 
-    def _frame(self, plan: ServicePlan, spine: pa.Table) -> TrainingFrame:
+    def _build_frame(self, plan: ServicePlan, spine: pa.Table) -> TrainingFrame:
         training_set = build_training_set(
             plan,
             self.platform.lake(),
@@ -120,7 +120,7 @@ class RowSource:
             self.platform.home.training_sets,
             time_column=self.model.spine.time,
             splits=self.model.split.bounds(),
-            join=self._join(),
+            join=self._create_join(),
             clock=self.platform.clock,
         )
         record_origin(Path(training_set.folder), self._origin(spine.column_names))
@@ -146,7 +146,7 @@ class RowSource:
         """
         lake, spine = self.platform.lake(), self.model.spine
         time = SERVED_AT if spine.served else spine.time
-        join = self._join()
+        join = self._create_join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
         def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
@@ -159,7 +159,7 @@ class RowSource:
 
         return join_rows
 
-    def _join(self) -> Join:
+    def _create_join(self) -> Join:
         if self.cluster is None:
             return local_join(self.platform.lake())
         return create_join(self.platform)

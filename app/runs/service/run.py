@@ -44,8 +44,8 @@ from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.signed_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (
+    create_trainer,
     in_process_trainer,
-    trainer_of,
     with_import_step,
     with_unused_column_remark,
 )
@@ -96,7 +96,7 @@ _RECORDED_FIELDS: Final = (
 """The result fields stored with a run for searching and comparing."""
 
 
-class ProgressText:
+class ProgressFormatter:
     """Formats progress updates, such as ``train: auc 0.7123, 84,000 rows/s``.
 
     The rate is measured from the step's first update, as workers take a while to start.
@@ -138,7 +138,7 @@ class Run:
     commands: Control
     advance: ProgressCallback
     code: CodeState
-    progress_text: ProgressText = field(default_factory=ProgressText)
+    progress_text: ProgressFormatter = field(default_factory=ProgressFormatter)
     recorded_inputs: RunInputs | None = None
 
     @property
@@ -156,7 +156,7 @@ class Run:
         try:
             with run_folder.cancellable(self.folder):
                 with user_errors(import_folders(self.file)[1]):
-                    result = self._result()
+                    result = self._execute()
                 detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
                 is_unchanged = bool(result.get("nothingToDo"))
                 is_new = bool(result["version"]) and not is_unchanged
@@ -180,7 +180,7 @@ class Run:
         with suppress(TondoError):  # do not mask the original error
             self._record(phase, message, usage, **detail)
 
-    def _result(self) -> TrainingResult:
+    def _execute(self) -> TrainingResult:
         if self.request.file is not None:
             return self._import_file(self.request.file)
         model, caching = self.model, self._caching()
@@ -210,8 +210,8 @@ class Run:
 
     def _train_and_evaluate(self) -> TrainingResult:
         gallery = controlled_gallery(self.platform, self.commands)
-        ports = self._ports(gallery)
-        model, inputs = self.model, self._inputs(gallery)
+        ports = self._build_ports(gallery)
+        model, inputs = self.model, self._build_inputs(gallery)
         if self.request.is_trial:
             stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
             return run_result.partial_result(model, stepper, self.request.sample)
@@ -285,9 +285,11 @@ class Run:
             self.platform, self.model, self.file, self.folder, self.cluster, report, sample
         )
 
-    def _ports(self, gallery: Gallery) -> RunPorts:
+    def _build_ports(self, gallery: Gallery) -> RunPorts:
         connect_ray = partial(connect, self.cluster) if self.cluster else None
-        trainer: Trainer = LazyTrainer(partial(trainer_of, self.platform, self.model, self.cluster))
+        trainer: Trainer = LazyTrainer(
+            partial(create_trainer, self.platform, self.model, self.cluster)
+        )
         return RunPorts(
             gallery,
             self.platform.artifacts(),
@@ -299,7 +301,7 @@ class Run:
             elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
         )
 
-    def _inputs(self, gallery: Gallery) -> RunInputs:
+    def _build_inputs(self, gallery: Gallery) -> RunInputs:
         rows, champion, seen_rows = self._rows, None, None
         max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None

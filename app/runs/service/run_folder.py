@@ -111,7 +111,7 @@ def cancellable(folder: Path) -> Iterator[None]:
         raise _cancellation_error(folder, cancelled_by(folder))
 
     signal.signal(signal.SIGUSR1, interrupt)
-    watcher = threading.Thread(target=_watch, args=(folder, stop), daemon=True)
+    watcher = threading.Thread(target=_watch_for_cancellation, args=(folder, stop), daemon=True)
     watcher.start()
     try:
         yield
@@ -147,7 +147,7 @@ def is_interrupt(error: BaseException) -> bool:
     return False
 
 
-def _watch(folder: Path, stop: threading.Event) -> None:
+def _watch_for_cancellation(folder: Path, stop: threading.Event) -> None:
     """Polls for cancellation, then signals the main thread, which interrupts blocking calls."""
     main = threading.main_thread().ident
     while not stop.wait(_POLL_SECONDS):

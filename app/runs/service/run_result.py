@@ -92,10 +92,10 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
 def inputs_digest(model: CanvasModel, inputs: RunInputs) -> str:
     """Returns a digest of a run's parameters, code and joined rows."""
     rows = sorted(frame_digest(frame) for frame in inputs.frames.values())
-    return hashlib.sha256(canonical([*_code(model, inputs), *rows])).hexdigest()[:16]
+    return hashlib.sha256(canonical([*_code_fingerprint(model, inputs), *rows])).hexdigest()[:16]
 
 
-def _code(model: CanvasModel, inputs: RunInputs) -> list[Any]:
+def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     """Fingerprints the model's definition and step code, falling back to its whole folder."""
     if inputs.caching is not None:
         try:

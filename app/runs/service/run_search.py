@@ -14,7 +14,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import HIGHER_IS_BETTER
 
 _GROUPS: Final = ("metrics", "parameters")
-_TIME = "began"
+_TIME_FIELD = "began"
 _CONDITION = re.compile(r"\s*([\w.@-]+)\s*(!=|<=|>=|=|<|>|~)\s*(.*?)\s*", re.DOTALL)
 _OPERATORS: Mapping[str, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
@@ -77,8 +77,8 @@ def compare(runs: Sequence[RunDetails]) -> RunComparison:
     values = {name: [each.get(name) for each in flat_runs] for name in names}
     return {
         "runs": [run["run"] for run in runs],
-        "different": [{"name": n, "values": v} for n, v in values.items() if not _is_same(v)],
-        "equal": {name: each[0] for name, each in values.items() if _is_same(each)},
+        "different": [{"name": n, "values": v} for n, v in values.items() if not _all_equal(v)],
+        "equal": {name: each[0] for name, each in values.items() if _all_equal(each)},
     }
 
 
@@ -90,7 +90,7 @@ def _flatten(data: Mapping[str, Any], prefix: str = "") -> Iterable[tuple[str, A
             yield f"{prefix}{name}", value
 
 
-def _is_same(values: Sequence[Any]) -> bool:
+def _all_equal(values: Sequence[Any]) -> bool:
     return all(value == values[0] for value in values)
 
 
@@ -112,7 +112,7 @@ def _matches(name: str, value: Any, op: str, text: str) -> bool:
 
 def _to_comparable(name: str, *values: Any) -> list[Any]:
     """Converts values to one comparable type: time, number or string."""
-    if name == _TIME:
+    if name == _TIME_FIELD:
         return [parse_time(value) for value in values]
     try:
         return [float(value) for value in values]

@@ -14,14 +14,14 @@ from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.run_status import (
+    ACTIVE_PHASES,
     CANCELLED,
     FAILED,
-    LOST,
-    OPEN,
+    LOST_RUN_MESSAGE,
     SUCCEEDED,
     UNCHANGED,
     final_status,
-    message_of,
+    run_message,
 )
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import Control, control
@@ -34,7 +34,7 @@ from tondo.app.installation.jobs.files import latest_progress, read_error, read_
 from tondo.app.installation.run_lookup import stored_run
 from tondo.app.installation.settings import Settings
 from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
-from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
+from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
 from tondo.app.runs.service.run_folder import cancelled_by, is_run_active, last_activity, settle
@@ -53,15 +53,16 @@ def runs(
 ) -> list[ListedRun]:
     """Lists the runs that pass a filter, newest first."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        hits = (run for run in _newest(catalog) if is_shown(run.resource))
+        hits = (run for run in _iter_newest_runs(catalog) if is_shown(run.resource))
         runs = (current_state(platform, run) for run in islice(hits, limit))
         # Release 0.1 recorded metrics in the registry only.
         return [
-            _row(r, None if "metrics" in r.status.detail else _version_of(gallery, r)) for r in runs
+            _run_row(r, None if "metrics" in r.status.detail else _version_of(gallery, r))
+            for r in runs
         ]
 
 
-def _newest(catalog: Catalog) -> Iterator[StoredResource]:
+def _iter_newest_runs(catalog: Catalog) -> Iterator[StoredResource]:
     """Yields runs newest first, reading in pages because callers usually need only a few."""
     offset = 0
     while runs := catalog.newest("Run", _PAGE_SIZE, offset):
@@ -73,9 +74,9 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
     """Returns the details of a run and its model version."""
     with platform.gallery() as gallery:
         version = _version_of(gallery, run)
-    row, outputs = _row(run, version), RunOutputs()
+    row, outputs = _run_row(run, version), RunOutputs()
     folder = platform.home.training / run.resource.name
-    if run.status.phase in OPEN:
+    if run.status.phase in ACTIVE_PHASES:
         outputs["progress"] = latest_progress(folder)
     elif run.status.phase == FAILED and (error := read_error(folder)):
         outputs["error"] = {"type": type(error).__name__, "what": error.what, "hint": error.hint}
@@ -120,7 +121,7 @@ def current_state(platform: Platform, run: StoredResource) -> StoredResource:
 
     While the platform is up, the control plane detects lost runs and updates their status.
     """
-    if run.resource.kind != "Run" or run.status.phase not in OPEN:
+    if run.resource.kind != "Run" or run.status.phase not in ACTIVE_PHASES:
         return run
     if platform.cluster() is not None or is_run_active(platform.home.training / run.resource.name):
         return run
@@ -131,9 +132,9 @@ def close_lost_run(home: Home, settings: Settings, run: StoredResource) -> Store
     """Marks a run whose process died as failed, or as canceled if that was requested."""
     folder = home.training / run.resource.name
     user = cancelled_by(folder)
-    phase, message = (CANCELLED, f"cancelled by {user}") if user else (FAILED, LOST)
+    phase, message = (CANCELLED, f"cancelled by {user}") if user else (FAILED, LOST_RUN_MESSAGE)
     ended_at = max(run.created_at, last_activity(folder))
-    compute_time = saved_usage(folder / USAGE_FILE)
+    compute_time = load_usage(folder / USAGE_FILE)
     costs: Mapping[str, object]
     costs = {} if compute_time is None else run_costs(compute_time, settings.training)
     return replace(run, status=final_status(run, phase, message, ended_at, **costs))
@@ -156,11 +157,11 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
             run = current_state(platform, catalog.get("Run", name))
     except NotFound:  # the run was canceled before it was recorded
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {by}"}
-    if run.status.phase in OPEN and not is_run_active(folder):
+    if run.status.phase in ACTIVE_PHASES and not is_run_active(folder):
         run = close_lost_run(platform.home, platform.settings, run)
         with control(platform, "tondo runs cancel") as commands:
             record_run(commands, name, run.resource.spec, run.status)
-    return _row(run)
+    return _run_row(run)
 
 
 def record_run(
@@ -180,14 +181,17 @@ def _version_of(gallery: Gallery, run: StoredResource) -> ModelVersion | None:
         return None
 
 
-def _row(run: StoredResource, version: ModelVersion | None = None) -> ListedRun:
-    spec, detail = run.resource.spec, {**_from_version(version), **run.status.detail}
-    is_finished, started_at = run.status.phase not in OPEN, detail.get("began", run.created_at)
+def _run_row(run: StoredResource, version: ModelVersion | None = None) -> ListedRun:
+    spec, detail = run.resource.spec, {**_detail_from_version(version), **run.status.detail}
+    is_finished, started_at = (
+        run.status.phase not in ACTIVE_PHASES,
+        detail.get("began", run.created_at),
+    )
     return {
         "run": run.resource.name,
         "model": spec["model"],
         "phase": run.status.phase,
-        "message": message_of(run),
+        "message": run_message(run),
         "by": detail.get("by", ""),
         "why": spec.get("why", ""),
         "began": format_time(started_at),
@@ -204,7 +208,7 @@ def _row(run: StoredResource, version: ModelVersion | None = None) -> ListedRun:
     }
 
 
-def _from_version(version: ModelVersion | None) -> dict[str, Any]:
+def _detail_from_version(version: ModelVersion | None) -> dict[str, Any]:
     """Returns default run status fields, taken from the run's model version."""
     if version is None:
         return {}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import Settings
 from tondo.app.operations.permissions import ANY_PROJECT, forbidden, require_role
 from tondo.app.projects.service.sending import unpack
@@ -25,7 +25,7 @@ def unpack_project(
         return Path(code)
     authorize_code_upload(settings, who, project, alternative)
     unpack(Path(code), folder, project)
-    actual = project_here(folder)
+    actual = detect_project(folder)
     if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
         what = f"the model belongs to project {project}, but the code to {actual or 'no project'}"
         raise BadInput(what, f"Run the command in the folder of project {project}.")

@@ -41,7 +41,7 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
         # The fitted columns may be converted or renamed, so names are matched with the family's.
         signature_names = {
             *names,
-            *(c.name for name in names for c in _match(name, dataset.inputs)),
+            *(c.name for name in names for c in _matching_columns(name, dataset.inputs)),
         }
         if all(column in signature_names for column in input_names):
             return _with_order_remark(fitted, names, input_names, dataset)
@@ -61,7 +61,7 @@ def _with_order_remark(
 ) -> FittedModel:
     """Adds a warning if MLflow would silently pass a LightGBM model its columns out of order."""
     signature_names, used = (
-        [column.name for name in each for column in _match(name, dataset.inputs)]
+        [column.name for name in each for column in _matching_columns(name, dataset.inputs)]
         for each in (names, input_names)
     )
     if (
@@ -78,7 +78,7 @@ def _with_order_remark(
     return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
 
-def _match(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+def _matching_columns(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
     try:
         return match_columns([name], (), columns)
     except BadInput:

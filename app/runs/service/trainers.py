@@ -42,7 +42,7 @@ def in_process_trainer(model: CanvasModel) -> Trainer:
     return local_trainer(model.framework, device)
 
 
-def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
+def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
     """Returns a Ray trainer if a cluster is up, otherwise an in-process trainer."""
     if cluster is None:
         return in_process_trainer(model)
@@ -82,14 +82,14 @@ def with_import_step(
         inputs = inputs_of(file)
         if logged.columns:  # MLflow fills the tensor with these, whatever its name is
             inputs = replace(inputs, tensor="")
-        model = with_inputs_of(file, inputs, model, plan)
+        model = with_file_inputs(file, inputs, model, plan)
     output_names = tuple(filter(None, map(str.strip, request.model_output.split(","))))
     outputs = OutputOptions(model.spine.labels(), output_names)
     options = ImportOptions(request.fill, classes, logged, outputs)
-    return replace(model, train=partial(_import, file, options))
+    return replace(model, train=partial(_import_step, file, options))
 
 
-def _import(
+def _import_step(
     file: Path, options: ImportOptions, context: RunContext, dataset: Dataset
 ) -> FittedModel:
     from tondo.training.spine import invalid_label_error
@@ -128,7 +128,7 @@ def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColu
     return matrix_columns(plan, outputs if model.columns is None else model.columns)
 
 
-def with_inputs_of(
+def with_file_inputs(
     file: Path, inputs: FileInputs, model: CanvasModel, plan: ServicePlan
 ) -> CanvasModel:
     """Aligns the model's columns with an imported file's inputs, matching by name if possible.
@@ -140,7 +140,7 @@ def with_inputs_of(
     columns = _readable_columns(model, plan)
     names = inputs.names or tensor_columns(inputs.tensor, inputs.count, columns)
     if not has_names(names, columns):
-        return _with_numbers_only(file, inputs.count, model, plan)
+        return _with_numeric_columns(file, inputs.count, model, plan)
     is_declared = model.columns is not None
     optional = [
         column
@@ -152,7 +152,7 @@ def with_inputs_of(
     return replace(model, columns={column.name: column.expr for column in input_columns})
 
 
-def _with_numbers_only(
+def _with_numeric_columns(
     file: Path, count: int, model: CanvasModel, plan: ServicePlan
 ) -> CanvasModel:
     """Infers a file's input columns when its family declares none.

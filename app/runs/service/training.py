@@ -28,7 +28,7 @@ from tondo.app.installation.jobs.submitters import (
     AUTOMATIONS,
     current_job,
     submitter_for,
-    variables_for,
+    submitter_variables,
 )
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.training_settings import read_settings
@@ -79,13 +79,13 @@ def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -
 
 def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     """Returns the request with the model's project filled in. Raises NotFound."""
-    if (uploaded := _sent_project(platform, request)) is not None:
+    if (uploaded := _uploaded_project(platform, request)) is not None:
         return replace(request, project=uploaded)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
     return replace(request, project=project_of(file))
 
 
-def _sent_project(platform: Platform, request: RunRequest) -> Path | None:
+def _uploaded_project(platform: Platform, request: RunRequest) -> Path | None:
     """Returns the uploaded project, unless local code exists. Uploads run only in jobs."""
     has_local_code = request.project is not None or model_files(Path.cwd())
     return None if has_local_code else latest_uploaded_project(platform, request.family)
@@ -133,7 +133,7 @@ def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, st
         family = catalog.find("ModelFamily", request.family)
     who = Identity(request.by, {}) if request.by.startswith(AUTOMATIONS) else caller.get()
     submitter = submitter_for(platform, who, family.resource.project if family else "")
-    return variables_for(submitter and replace(submitter, job=job_of(request.run_id)))
+    return submitter_variables(submitter and replace(submitter, job=job_of(request.run_id)))
 
 
 def local_training_reason(platform: Platform, request: RunRequest) -> str:
@@ -141,7 +141,7 @@ def local_training_reason(platform: Platform, request: RunRequest) -> str:
 
     Returns "" to use a job: for large data, or if the model requests workers or other resources.
     """
-    if _sent_project(platform, request) is not None:
+    if _uploaded_project(platform, request) is not None:
         return ""
     model = load_project_model(platform, model_file(platform, request.family, request.project))
     if platform.cluster() is None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
 from tondo.app.catalog.resources import Resource, Status, StoredResource
-from tondo.app.catalog.run_status import OPEN, PENDING, SUCCEEDED, UNCHANGED
+from tondo.app.catalog.run_status import ACTIVE_PHASES, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp
@@ -21,17 +21,22 @@ from tondo.app.installation.settings import Settings
 from tondo.app.quotas.policy.usage import (
     WINDOW,
     TrainingUsage,
-    deployments_of,
+    count_deployments,
     exhausted_quota_reason,
     quotas_of,
     training_usage,
 )
 from tondo.app.quotas.service.data_usage import data_usage_by_project
-from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
+from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage, unrecorded_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import family_of, job_of
 from tondo.app.runs.service.run_folder import has_exited
-from tondo.app.runs.service.training_slots import Slot, admission_lock, held_slots, hold_slot
+from tondo.app.runs.service.training_slots import (
+    TrainingSlot,
+    admission_lock,
+    held_slots,
+    hold_slot,
+)
 from tondo.features.durations import HOUR, SECOND
 
 _QuotaSnapshot = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, TrainingUsage]]
@@ -49,25 +54,25 @@ class TrainingQuotas:
     platform: Platform
     run: str = ""
     job: str = ""
-    _known: _QuotaSnapshot | None = None
+    _cached_snapshot: _QuotaSnapshot | None = None
 
     def renew(self) -> None:
         """Clears the cached usage. Call this after starting a run."""
-        self._known = None
+        self._cached_snapshot = None
 
     def over(self, family: str) -> str:
         """Returns the reason a family's next run must wait, or "" if it can start."""
-        return self.over_in(self._snapshot()[1].get(family, ""))
+        return self.project_wait_reason(self._snapshot()[1].get(family, ""))
 
-    def over_in(self, project: str) -> str:
+    def project_wait_reason(self, project: str) -> str:
         """Returns the reason a project's next run must wait, or "" if it can start."""
         quotas, _, usage = self._snapshot()
         return exhausted_quota_reason(quotas_of(quotas, project), project, usage[project])
 
     def _snapshot(self) -> _QuotaSnapshot:
-        if self._known is None:
-            self._known = self._load()
-        return self._known
+        if self._cached_snapshot is None:
+            self._cached_snapshot = self._load()
+        return self._cached_snapshot
 
     def _load(self) -> _QuotaSnapshot:
         with self.platform.catalog() as catalog:
@@ -86,7 +91,7 @@ class TrainingQuotas:
 
 def check_training_quota(platform: Platform, family: str, run: str) -> None:
     """Raises Conflict if starting this run would exceed its project's quota."""
-    _refuse(TrainingQuotas(platform, run, current_job()).over(family))
+    _raise_if_over_quota(TrainingQuotas(platform, run, current_job()).over(family))
 
 
 @contextmanager
@@ -97,7 +102,7 @@ def job_admission(platform: Platform, project: str, parent: str = "") -> Iterato
     Raises Conflict if the quota is exceeded.
     """
     with admission_lock(platform.home):
-        _refuse(TrainingQuotas(platform, job=parent).over_in(project))
+        _raise_if_over_quota(TrainingQuotas(platform, job=parent).project_wait_reason(project))
         yield
 
 
@@ -108,11 +113,13 @@ def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
         if current_job() != job_of(run):  # else it was admitted with its job
             with admission_lock(platform.home):
                 check_training_quota(platform, family, run)
-                stack.enter_context(hold_slot(platform.home, Slot(run, family, current_job())))
+                stack.enter_context(
+                    hold_slot(platform.home, TrainingSlot(run, family, current_job()))
+                )
         yield
 
 
-def _refuse(reason: str) -> None:
+def _raise_if_over_quota(reason: str) -> None:
     if reason:
         raise QuotaUsedUp(
             reason, "Wait for other runs to finish, or ask an operator to raise the quota."
@@ -123,7 +130,7 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
     """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
         usage = _usage_by_project(platform, catalog, _projects_by_family(catalog))
-        deployments = deployments_of(stored.resource for stored in catalog.list("Deployment"))
+        deployments = count_deployments(stored.resource for stored in catalog.list("Deployment"))
     data = data_usage_by_project(platform, quota.resource)
     rows = [
         {"project": project, "deployments": deployments[project], **usage[project].data()}
@@ -154,9 +161,9 @@ def _usage_by_project(
     runs, open_runs = defaultdict[str, list[StoredResource]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
         runs[projects.get(run.resource.spec["model"], "")].append(
-            _with_hours(platform.home, platform.settings, run)
+            _with_compute_time(platform.home, platform.settings, run)
         )
-    open_jobs = {} if cluster is None else ray_jobs.open_metadata(cluster)
+    open_jobs = {} if cluster is None else ray_jobs.unfinished_job_metadata(cluster)
     parent_jobs = {
         (info.get(ray_jobs.PROJECT, ""), info.get(ray_jobs.PARENT, ""))
         for info in open_jobs.values()
@@ -184,24 +191,26 @@ def _usage_by_project(
 
 def _active_runs(
     platform: Platform, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
-) -> Iterator[Slot]:
+) -> Iterator[TrainingSlot]:
     """Yields the active training runs, possibly with duplicates.
 
     Slots and jobs count from their start, which is seconds before their runs are recorded.
     """
     yield from held_slots(platform.home)
     is_down = platform.cluster() is None
-    for run in catalog.in_phase("Run", *OPEN):
+    for run in catalog.in_phase("Run", *ACTIVE_PHASES):
         # While the platform is down, nothing records the end of a run that was killed.
         folder = platform.home.training / run.resource.name  # created when its job is submitted
         has_lost_job = is_down and run.status.phase == PENDING and folder.exists()
         if not (has_lost_job or has_exited(folder)):
-            yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
+            yield TrainingSlot(
+                run.resource.name, run.resource.spec["model"], run.resource.spec["job"]
+            )
     for id, metadata in open_jobs.items():
         if (name := id.removeprefix(job_of(""))) != id and not _has_ended(
             platform.home, catalog, name
         ):
-            yield Slot(
+            yield TrainingSlot(
                 name, metadata.get("model") or family_of(name), metadata.get(ray_jobs.PARENT, "")
             )
 
@@ -209,18 +218,18 @@ def _active_runs(
 def _has_ended(home: Home, catalog: Catalog, name: str) -> bool:
     """Returns whether a run has finished, even if its job is still exiting."""
     run = catalog.find("Run", name)
-    if run is None or run.status.phase in OPEN:
+    if run is None or run.status.phase in ACTIVE_PHASES:
         return False
     # A search that was interrupted can be resumed under the same id.
     is_search = (home.training / name / "search").exists()
     return run.status.phase in (SUCCEEDED, UNCHANGED) or not is_search
 
 
-def _with_hours(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
+def _with_compute_time(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
     """Adds the last saved compute time to the status of an active or killed run."""
     if "cpuSeconds" in run.status.detail:
         return run
-    time = saved_usage(home.training / run.resource.name / USAGE_FILE)
+    time = load_usage(home.training / run.resource.name / USAGE_FILE)
     costs: Mapping[str, object]
     costs = {} if time is None else run_costs(time, settings.training)
     return replace(run, status=replace(run.status, detail={**run.status.detail, **costs}))

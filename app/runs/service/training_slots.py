@@ -19,7 +19,7 @@ from tondo.app.installation.home import Home
 _FOLDER = "training-slots"
 
 
-class Slot(NamedTuple):
+class TrainingSlot(NamedTuple):
     """An active training run and the Ray job that started it, if any."""
 
     run: str
@@ -33,7 +33,7 @@ def admission_lock(home: Home) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def hold_slot(home: Home, slot: Slot) -> Iterator[None]:
+def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
     """Holds a slot until the block exits. The caller must hold ``admission_lock`` on entry."""
     folder = home.run / _FOLDER
     folder.mkdir(parents=True, exist_ok=True)
@@ -51,11 +51,11 @@ def hold_slot(home: Home, slot: Slot) -> Iterator[None]:
             path.unlink(missing_ok=True)
 
 
-def held_slots(home: Home) -> Iterator[Slot]:
+def held_slots(home: Home) -> Iterator[TrainingSlot]:
     """Yields the slots held by live processes."""
     for path in (home.run / _FOLDER).glob("*.json"):
         with suppress(FileNotFoundError), path.open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
-                yield Slot(*orjson.loads(file.read()))
+                yield TrainingSlot(*orjson.loads(file.read()))

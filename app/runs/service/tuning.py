@@ -40,7 +40,7 @@ _PARAMETER_ALIASES = (
 
 def check_search(search: Search, model: CanvasModel, settings: Settings) -> None:
     """Raises BadInput if the search space is empty or a range has an invalid bound."""
-    plan = _plan(search, model, settings)
+    plan = _build_search_plan(search, model, settings)
     if search.method == "pbt" and model.framework != "xgboost":
         raise BadInput(
             f"population based training does not support {model.framework} models",
@@ -74,15 +74,15 @@ def tune_model(
             return None
         connect(cluster)
         if search.method == "pbt":  # PBT trials resume from each other's checkpoints
-            return Workers(_bundle(pin_to_home(home, options)))
-        return Workers(_bundle(options), own_disks=bool(nodes_without_home(home)))
+            return Workers(_placement_group(pin_to_home(home, options)))
+        return Workers(_placement_group(options), own_disks=bool(nodes_without_home(home)))
 
     with _local_ray() if search.method == "pbt" and cluster is None else nullcontext():
         from tondo.training.tuning.choosing import choose
         from tondo.training.tuning.on_ray import Ports, Workers
 
         search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, workers)
-        return choose(model, inputs, _plan(search, model, settings), search_ports)
+        return choose(model, inputs, _build_search_plan(search, model, settings), search_ports)
 
 
 @contextmanager
@@ -100,7 +100,7 @@ def _local_ray() -> Iterator[None]:
         yield
 
 
-def _bundle(options: Mapping[str, Any]) -> PlacementGroupFactory:
+def _placement_group(options: Mapping[str, Any]) -> PlacementGroupFactory:
     """Converts Ray task options to a Ray Tune placement group."""
     from ray.tune import PlacementGroupFactory
 
@@ -112,7 +112,7 @@ def _bundle(options: Mapping[str, Any]) -> PlacementGroupFactory:
     return PlacementGroupFactory([resources], bundle_label_selector=labels)
 
 
-def _plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
+def _build_search_plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(
@@ -127,7 +127,7 @@ def _plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
         search.method,
         search.halving,
         math.inf if search.duration is None else search.duration / SECOND,
-        _seconds_for(search.cost, _trial_resources(model), settings),
+        _cost_to_seconds(search.cost, _trial_resources(model), settings),
     )
 
 
@@ -136,7 +136,7 @@ def _trial_resources(model: CanvasModel) -> Resources:
     return model.step_resources.get("train", model.resources)
 
 
-def _seconds_for(cost: float | None, resources: Resources, settings: Settings) -> float:
+def _cost_to_seconds(cost: float | None, resources: Resources, settings: Settings) -> float:
     """Converts a cost limit to seconds of training."""
     if cost is None:
         return math.inf

@@ -17,7 +17,7 @@ from tondo.training.errors import TrainingError
 _FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')
 _COLORS = re.compile(r"\x1b\[[\d;]*m")
 _LOCATION_PREFIX = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
-_PACKAGED = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
+_PACKAGED_PATH = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
 """Matches paths in the temporary project copy that custom model code runs from."""
 _LIBRARIES = frozenset({"site-packages", "dist-packages"})
 _HINT = "Fix the error in the project's code, and train again."
@@ -42,7 +42,7 @@ def user_errors(*projects: Path) -> Iterator[None]:
             if (located := _with_location(error, project.resolve())) is not None:
                 raise located from error
         if isinstance(error, SystemExit):
-            raise TrainingError(_summary(error), _HINT) from error
+            raise TrainingError(_summarize_error(error), _HINT) from error
         if failure := _model_failure(error):
             raise failure from error
         raise
@@ -61,14 +61,14 @@ def _with_location(error: BaseException, project: Path) -> TondoError | None:
     if not isinstance(error, TondoError):
         location = _location(error, project)
         hint = install_hint(error) or _HINT
-        return TrainingError(f"{location}: {_summary(error)}", hint) if location else None
+        return TrainingError(f"{location}: {_summarize_error(error)}", hint) if location else None
     what = error.what.replace(f"{project}{os.sep}", "")
     if not _LOCATION_PREFIX.match(what) and (location := _location(error, project)):
         what = f"{location}: {what}"
     return None if what == error.what else type(error)(what, error.hint)
 
 
-def _summary(error: BaseException) -> str:
+def _summarize_error(error: BaseException) -> str:
     """Returns an error's type and message, stripping any embedded remote traceback."""
     text = _COLORS.sub("", str(error)).strip()
     frames = list(_FRAME.finditer(text))
@@ -85,7 +85,9 @@ def _location(error: BaseException | None, project: Path) -> str:
         frames = [(f.filename, str(f.lineno)) for f in traceback.extract_tb(error.__traceback__)]
         frames += _FRAME.findall(str(error))  # Ray's workers send their tracebacks as text
         locations = [
-            f"{name}:{line}" for file, line in frames if (name := _relative(file, project))
+            f"{name}:{line}"
+            for file, line in frames
+            if (name := _project_relative_path(file, project))
         ]
         location = locations[-1] if locations else location
         if locations and not isinstance(error, TondoError):
@@ -94,9 +96,9 @@ def _location(error: BaseException | None, project: Path) -> str:
     return location
 
 
-def _relative(file: str, project: Path) -> str:
+def _project_relative_path(file: str, project: Path) -> str:
     """Returns a project-relative path, or "" for external files and installed packages."""
-    if packaged := _PACKAGED.fullmatch(file):
+    if packaged := _PACKAGED_PATH.fullmatch(file):
         # Imported models have code there too, which is not the project's.
         return packaged[1] if (project / packaged[1]).is_file() else ""
     if not Path(file).is_relative_to(project):

@@ -23,7 +23,7 @@ class Downtime(NamedTuple):
         return max(self.end - max(self.start, since), 0) * self.share
 
 
-def downtime_in(reports: Sequence[Report], start: int, end: int) -> Iterator[Downtime]:
+def find_downtime(reports: Sequence[Report], start: int, end: int) -> Iterator[Downtime]:
     """Yields the periods of proxy downtime between ``start`` and ``end``, in order.
 
     Nodes can join and leave the cluster, so each proxy is considered only between its first

@@ -94,6 +94,6 @@ def budget_usage(counts: Counts, availability: float) -> float | None:
     return counts.failed / (budget or 1)
 
 
-def is_spent(counts: Counts, availability: float) -> bool:
+def is_budget_exhausted(counts: Counts, availability: float) -> bool:
     """Returns whether the error budget is exhausted. ``counts`` must cover the SLO window."""
     return (budget_usage(counts, availability) or 0) >= 1

@@ -41,7 +41,7 @@ def publish_saved_state(home: Home) -> None:
             doors.publish_deployed(latency_slos(state))
 
 
-def read_last_counts(clock: Clock, levels: SloLedger) -> bool:
+def flush_proxy_counts(clock: Clock, levels: SloLedger) -> bool:
     """Flushes the proxies' counts to the ledger. Returns whether every proxy reported in time."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
     levels.observe(doors.reports(), clock.now())
@@ -54,15 +54,15 @@ class ProxySync:
 
     platform: Platform
     levels: SloLedger
-    _published: int = 0
+    _published_mtime: int = 0
 
     def follow(self) -> None:
         """Publishes deployment changes to the proxies and adds their reports to the ledger."""
         with suppress(FileNotFoundError):
             mtime = self.platform.home.serving_state.stat().st_mtime_ns
-            if mtime != self._published:
+            if mtime != self._published_mtime:
                 publish_saved_state(self.platform.home)
-                self._published = mtime
+                self._published_mtime = mtime
         reports = doors.reports()
         self.levels.observe(reports, self.platform.clock.now())
         newest = max((report.at for report in reports), default=0)

@@ -14,7 +14,7 @@ from typing import Any
 import orjson
 
 from tondo.app.installation.small_database import transaction
-from tondo.app.slo.policy.downtime import Downtime, downtime_in, estimates
+from tondo.app.slo.policy.downtime import Downtime, estimates, find_downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
@@ -49,11 +49,11 @@ CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, co
 """``readings`` stores the last minute's count increments. Only proxy readings set ``uptime``."""
 _REFRESH_INTERVALS = {RECENT: SPAN, WINDOW: HOUR}
 """The windows that have running totals, and how often each total is recomputed."""
-_ADD = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
+_UPSERT_CLAUSE = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
     failed = failed + excluded.failed, late = late + excluded.late"""
-_MERGE = f"""INSERT INTO spans
+_DOWNSAMPLE_QUERY = f"""INSERT INTO spans
     SELECT at / {HOUR} * {HOUR}, model, SUM(answered), SUM(failed), SUM(late) FROM spans
-    WHERE at < ? AND at % {HOUR} GROUP BY 1, 2 {_ADD}"""
+    WHERE at < ? AND at % {HOUR} GROUP BY 1, 2 {_UPSERT_CLAUSE}"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,14 +76,14 @@ class SloLedger:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._seen: dict[str, int] = {}
-        self._tidied = self._first_write = 0
+        self._last_seen: dict[str, int] = {}
+        self._compacted_at = self._first_write = 0
         self._lock = threading.Lock()
 
     def add(self, read: RequestCounters, now: int) -> None:
         """Records the increase in the replicas' counters since the last call. ``now`` is UTC µs."""
         with self._write_transaction(read, now) as db:
-            _record_reading(db, _add_new(db, read, now), now, uptime=None)
+            _record_reading(db, _record_increments(db, read, now), now, uptime=None)
 
     def observe(self, reports: Sequence[Report], now: int) -> None:
         """Adds the proxies' new counts and their downtime.
@@ -97,9 +97,9 @@ class SloLedger:
         with self._write_transaction(counters, now) as db:
             start = _observed_until(db) or min(report.up[0][0] for report in reports if report.up)
             end = max(start, *(report.at for report in reports))
-            periods = list(downtime_in(reports, start, end))
+            periods = list(find_downtime(reports, start, end))
             uptime = end - start - sum(period.length() for period in periods)
-            _record_reading(db, _add_new(db, counters, now), now, uptime)
+            _record_reading(db, _record_increments(db, counters, now), now, uptime)
             if periods:
                 _add_downtime(db, periods, now)
             db.execute("INSERT OR REPLACE INTO observed VALUES (0, ?)", (end,))
@@ -113,25 +113,29 @@ class SloLedger:
             if not self._first_write:
                 db.execute(f"PRAGMA user_version = {_FORMAT}")
             yield db
-            self._seen |= dict.fromkeys(counters, now)
+            self._last_seen |= dict.fromkeys(counters, now)
             self._first_write = self._first_write or now
-            if now - self._tidied >= HOUR:
+            if now - self._compacted_at >= HOUR:
                 self._compact(db, now)
             for length, step in _REFRESH_INTERVALS.items():
-                if now - _summed_at(db, length) >= step:
-                    _sum(db, length, now)
+                if now - _totals_updated_at(db, length) >= step:
+                    _recompute_totals(db, length, now)
 
     def _compact(self, db: sqlite3.Connection, now: int) -> None:
         """Downsamples old rows, and deletes expired rows and inactive replicas."""
         replicas = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
-        last_seen = {replica: self._seen.get(replica, self._first_write) for replica in replicas}
-        expired = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
+        last_seen = {
+            replica: self._last_seen.get(replica, self._first_write) for replica in replicas
+        }
+        expired = [
+            (replica,) for replica, at in last_seen.items() if at < self._compacted_at - HOUR
+        ]
         db.executemany("DELETE FROM replicas WHERE replica = ?", expired)
-        self._seen, self._tidied = last_seen, now
+        self._last_seen, self._compacted_at = last_seen, now
         db.execute("DELETE FROM downtime WHERE until < ?", (now - _RETENTION,))
         db.execute("DELETE FROM estimates WHERE at < ?", (now - _RETENTION,))
         yesterday = (now - DAY) // HOUR * HOUR
-        db.execute(_MERGE, (yesterday,))
+        db.execute(_DOWNSAMPLE_QUERY, (yesterday,))
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
         db.execute("DELETE FROM spans WHERE at < ?", (now - _RETENTION,))
 
@@ -150,7 +154,7 @@ class SloLedger:
         if not self._path.exists():
             return {}
         with transaction(self._path, _SCHEMA) as db:
-            if now - _summed_at(db, length) < 2 * _REFRESH_INTERVALS[length]:
+            if now - _totals_updated_at(db, length) < 2 * _REFRESH_INTERVALS[length]:
                 query = "SELECT model, answered, failed, late FROM sums WHERE length = ?"
                 return {model: Counts(*counts) for model, *counts in db.execute(query, (length,))}
         return self.since(now - length)  # no replica has reported since then
@@ -192,7 +196,7 @@ class SloLedger:
                 _observed_until(db),
                 [Downtime(*period) for period in periods],
                 {length: _estimated_failures(db, length, now) for length in _REFRESH_INTERVALS},
-                _rates(db) if has_rates else {},
+                _request_rates(db) if has_rates else {},
             )
 
     def _read(self, query: str, *values: str | int) -> list[tuple[Any, ...]]:
@@ -202,7 +206,7 @@ class SloLedger:
             return db.execute(query, values).fetchall()
 
 
-def _add_new(db: sqlite3.Connection, counters: RequestCounters, now: int) -> list[_Row]:
+def _record_increments(db: sqlite3.Connection, counters: RequestCounters, now: int) -> list[_Row]:
     """Stores and returns the counter increments since the previous reading."""
     rows, totals = list[_Row](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
@@ -221,11 +225,11 @@ def _add_new(db: sqlite3.Connection, counters: RequestCounters, now: int) -> lis
 
 
 def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
-    db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_ADD}", rows)
+    db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_UPSERT_CLAUSE}", rows)
     for length in _REFRESH_INTERVALS:
-        start = _start_of_sum(db, length, now)
+        start = _totals_start(db, length, now)
         sums = [(length, *row[1:]) for row in rows if row[0] >= start]
-        db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_ADD}", sums)
+        db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_UPSERT_CLAUSE}", sums)
 
 
 def _record_reading(
@@ -244,7 +248,7 @@ def _record_reading(
     db.execute(f"DELETE FROM readings WHERE {is_old}", (now - MINUTE,))
 
 
-def _rates(db: sqlite3.Connection) -> dict[str, float]:
+def _request_rates(db: sqlite3.Connection) -> dict[str, float]:
     """Returns each model's request rate (per µs) over the last minute of uptime."""
     requests, total = Counter[str](), 0.0
     for uptime, counts in db.execute("SELECT uptime, counts FROM readings WHERE uptime NOT NULL"):
@@ -263,7 +267,7 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
     boundaries = {
         cut for step, lookback in steps for cut in range((now - lookback) // step * step, now, step)
     }
-    failures = estimates(periods, _rates(db), sorted(boundaries))
+    failures = estimates(periods, _request_rates(db), sorted(boundaries))
     rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
     _add_rows(db, rows, now)
     upsert = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
@@ -275,7 +279,7 @@ def _estimated_failures(db: sqlite3.Connection, length: int, now: int) -> dict[s
     """Returns the estimated failures included in a window's running total, by model."""
     query = """SELECT model, SUM(failed) FROM estimates
         WHERE at >= :start AND at - at % :step >= :start GROUP BY model"""
-    values = {"start": _start_of_sum(db, length, now), "step": _REFRESH_INTERVALS[length]}
+    values = {"start": _totals_start(db, length, now), "step": _REFRESH_INTERVALS[length]}
     return dict(db.execute(query, values))
 
 
@@ -284,19 +288,19 @@ def _observed_until(db: sqlite3.Connection) -> int | None:
     return row[0] if row else None
 
 
-def _start_of_sum(db: sqlite3.Connection, length: int, now: int) -> int:
+def _totals_start(db: sqlite3.Connection, length: int, now: int) -> int:
     """Returns the start time (UTC µs) of a window's running total."""
-    at = _summed_at(db, length)
+    at = _totals_updated_at(db, length)
     return ((at if now - at < 2 * _REFRESH_INTERVALS[length] else now) - length) // SPAN * SPAN
 
 
-def _summed_at(db: sqlite3.Connection, length: int) -> int:
+def _totals_updated_at(db: sqlite3.Connection, length: int) -> int:
     """Returns when a window's running total was last recomputed (UTC µs)."""
     row = db.execute("SELECT at FROM summed WHERE length = ?", (length,)).fetchone()
     return row[0] if row else 0
 
 
-def _sum(db: sqlite3.Connection, length: int, now: int) -> None:
+def _recompute_totals(db: sqlite3.Connection, length: int, now: int) -> None:
     """Recomputes the running totals for the window of ``length`` µs."""
     db.execute("DELETE FROM sums WHERE length = ?", (length,))
     total = "SELECT ?, model, SUM(answered), SUM(failed), SUM(late) FROM spans"

@@ -31,10 +31,10 @@ _HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21
 
 _ORDERS, _CUSTOMERS = 6_000, 300
 _DELIVERIES, _COURIERS = 6_000, 60
-_DAYS_TO_DECIDE = 7
+_RETURN_WINDOW_DAYS = 7
 
 
-def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
+def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     """Writes orders and returns; some customers return more, especially expensive orders."""
     random = np.random.default_rng(7)
     customers = random.integers(0, _CUSTOMERS, _ORDERS)
@@ -43,11 +43,13 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
     chance = 1 / (1 + np.exp(-(habit[customers] + 0.02 * (amount - 40))))
     is_returned = random.random(_ORDERS) < chance
-    returned_at = ordered_at + _seconds(random.uniform(1, _DAYS_TO_DECIDE, _ORDERS) * 86_400)
-    is_labeled = ordered_at < np.datetime64(_naive(now - timedelta(days=_DAYS_TO_DECIDE)), "s")
+    returned_at = ordered_at + _seconds(random.uniform(1, _RETURN_WINDOW_DAYS, _ORDERS) * 86_400)
+    is_labeled = ordered_at < np.datetime64(
+        _to_naive(now - timedelta(days=_RETURN_WINDOW_DAYS)), "s"
+    )
     ids = np.char.add("o", np.arange(_ORDERS).astype(str))
     names = np.char.add("c", customers.astype(str))
-    _write(
+    _write_csv(
         folder / "orders.csv",
         order_id=ids,
         customer_id=names,
@@ -56,8 +58,8 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
         ordered_at=_format_times(ordered_at),
         returned=pa.array(is_returned, mask=~is_labeled),
     )
-    is_recorded = is_returned & (returned_at < np.datetime64(_naive(now), "s"))
-    _write(
+    is_recorded = is_returned & (returned_at < np.datetime64(_to_naive(now), "s"))
+    _write_csv(
         folder / "returns.csv",
         order_id=ids[is_recorded],
         customer_id=names[is_recorded],
@@ -73,7 +75,7 @@ def deliveries(folder: Path, start: datetime, now: datetime) -> None:
     distance = np.round(random.uniform(0.5, 9, _DELIVERIES), 1)
     minutes = np.round(distance * pace[couriers] + random.normal(6, 2, _DELIVERIES).clip(1), 1)
     picked_up = _random_times(random, start, now - timedelta(hours=3), _DELIVERIES)
-    _write(
+    _write_csv(
         folder / "deliveries.csv",
         parcel_id=np.char.add("p", np.arange(_DELIVERIES).astype(str)),
         courier_id=np.char.add("k", couriers.astype(str)),
@@ -86,14 +88,14 @@ def deliveries(folder: Path, start: datetime, now: datetime) -> None:
 
 def _random_times(random: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
     seconds = np.sort(random.uniform(0, (end - start).total_seconds(), count))
-    return np.datetime64(_naive(start), "s") + _seconds(seconds)
+    return np.datetime64(_to_naive(start), "s") + _seconds(seconds)
 
 
 def _seconds(count: Any) -> Any:
     return count.astype(np.int64).astype("timedelta64[s]")
 
 
-def _naive(timestamp: datetime) -> datetime:
+def _to_naive(timestamp: datetime) -> datetime:
     """Strips the time zone and microseconds from a UTC datetime for use with NumPy."""
     return timestamp.replace(tzinfo=None, microsecond=0)
 
@@ -102,7 +104,7 @@ def _format_times(timestamps: Any) -> Any:
     return np.char.add(np.datetime_as_string(timestamps, unit="s"), "Z")
 
 
-def _write(file: Path, **columns: Any) -> None:
+def _write_csv(file: Path, **columns: Any) -> None:
     csv.write_csv(pa.table(columns), file)
 
 
@@ -119,9 +121,9 @@ class Starter:
 
 
 STARTERS: Mapping[str, Starter] = {
-    "classification": Starter("classification", "xgboost", orders_and_returns),
+    "classification": Starter("classification", "xgboost", write_orders_and_returns),
     "regression": Starter("regression", "xgboost", deliveries),
-    "network": Starter("classification", "torch", orders_and_returns),
+    "network": Starter("classification", "torch", write_orders_and_returns),
 }
 
 

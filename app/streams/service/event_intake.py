@@ -14,11 +14,11 @@ from typing import Any
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.app.quotas.policy.data import Addition
+from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streams.results import AppendedEvents, PartitionAppend
-from tondo.app.streams.service.event_sources import check_no_topic, check_streamed
-from tondo.app.streams.service.processors import node_id, streamed_source
+from tondo.app.streams.service.event_sources import check_no_topic, require_stream
+from tondo.app.streams.service.processors import node_id, source_for_stream
 from tondo.features.definitions.sources import Source
 from tondo.features.reading.column import Remarks
 from tondo.features.stream.intake import partition_log_rows
@@ -79,7 +79,7 @@ class EventIntake:
         rows = typed_events(definition, events, self.platform.clock.now() + tolerance, remarks)
         rows_by_partition = partition_log_rows(definition, rows, definition.partitions)
         with (
-            self._quotas.admit_batch(project, quotas, Addition(len(events), len(body))),
+            self._quotas.admit_batch(project, quotas, IncomingData(len(events), len(body))),
             self._open_appenders(definition) as appenders,
         ):
             appended = _append_partitions(appenders, rows_by_partition)
@@ -128,8 +128,8 @@ class EventIntake:
         if source is None or version != stored.version:
             library = self.platform.library()
             source = library.source(name)
-            check_streamed(source)
-            streamed_source(library, str(source.stream))
+            require_stream(source)
+            source_for_stream(library, str(source.stream))
             if source.schema is not None:  # otherwise its table may still be created
                 self._sources[name] = (stored.version, source)
         return source

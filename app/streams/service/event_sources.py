@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from tondo.serving.web.shell import EventSink
 
 
-def check_streamed(source: Source) -> None:
+def require_stream(source: Source) -> None:
     """Raises NotFound if the source has no stream."""
     if source.stream is None:
         raise NotFound(
@@ -34,7 +34,7 @@ def check_no_topic(source: Source) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckedEvents:
+class ValidatingEventSink:
     """An EventSink that only raises Unavailable if a retry can succeed.
 
     The event writer normally validates the source, but it only runs if at least one source has a
@@ -58,5 +58,5 @@ class CheckedEvents:
         with self.platform.catalog() as catalog:
             source = catalog.get("Source", name).resource.definition
         if isinstance(source, Source):
-            check_streamed(source)
+            require_stream(source)
             check_no_topic(source)

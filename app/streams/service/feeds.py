@@ -28,7 +28,7 @@ def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
 
     platform = platform_at(Path(home))
     settings, topic = platform.settings.stream, parse_topic_url(source.name, str(source.topic))
-    converter = MessageConverter(source, decoder(_registry(settings)))
+    converter = MessageConverter(source, decoder(_open_schema_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)
     reader = kafka_topic(settings, topic, f"{settings.log_prefix}{source.stream}")
     tolerance = platform.settings.lake.future_tolerance_s * SECOND
@@ -58,7 +58,7 @@ def _lock_until_exit(path: Path) -> BinaryIO:
     return file
 
 
-def _registry(settings: StreamSettings) -> Registry | None:
+def _open_schema_registry(settings: StreamSettings) -> Registry | None:
     from tondo.features.stream.topics.decoding import Registry
 
     if not settings.registry_url:

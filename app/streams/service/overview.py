@@ -48,7 +48,7 @@ def streams(platform: Platform) -> list[ListedStream]:
 def partitions(platform: Platform) -> list[StreamedSource]:
     """Lists streaming sources and their partitions. Unresponsive workers have no ``state``."""
     projects = _stream_projects(platform)
-    health = _health(platform, list(projects))
+    health = _fetch_worker_health(platform, list(projects))
     return [
         {
             "source": source.name,
@@ -96,7 +96,9 @@ def _latest_snapshot(lake: Lake, table: str) -> Snapshot | None:
     return snapshots[-1] if snapshots else None
 
 
-def _health(platform: Platform, sources: Sequence[Source]) -> dict[str, StreamWorkerHealth]:
+def _fetch_worker_health(
+    platform: Platform, sources: Sequence[Source]
+) -> dict[str, StreamWorkerHealth]:
     """Fetches the latest metrics from each responsive worker, keyed by worker name."""
     cluster = platform.cluster()
     if not sources or cluster is None or not cluster.alive():

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
 
 
-def streamed_source(library: Library, stream: str) -> Source:
+def source_for_stream(library: Library, stream: str) -> Source:
     """Returns the source that owns a stream.
 
     Raises NotFound if no source has the stream, and Conflict if several do.
@@ -94,7 +94,7 @@ def open_local_processors(
     Each processor is closed before the next is opened. If workers may later run on other nodes, a
     snapshot is saved for them to resume from, because the log may delete consumed events.
     """
-    views, settings = platform.defined().views_for_source(source), platform.settings
+    views, settings = platform.active_definitions().views_for_source(source), platform.settings
     log: Any = platform.event_log(str(source.stream), source.partitions)
     with closing(log):
         for partition in range(source.partitions):
@@ -138,7 +138,7 @@ def definitions(platform: Platform) -> ActiveDefinitions:
     """
     cluster = platform.cluster()
     if cluster is None or single_node_settings(platform.settings):
-        return platform.defined()
+        return platform.active_definitions()
     data = ActorControl(cluster).ask("definitions", {})
     resources, replaced = (map(resource_from, data[part]) for part in ("resources", "replaced"))
     return ActiveDefinitions(
@@ -152,7 +152,7 @@ def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
     add_log_fields(stream=stream)
     platform = platform_at(Path(home))
     active_definitions = definitions(platform)
-    source = streamed_source(active_definitions.library, stream)
+    source = source_for_stream(active_definitions.library, stream)
     return open_processor(platform, source, active_definitions.views_for_source(source), partition)
 
 

@@ -25,10 +25,10 @@ from tondo.features.system.ray_internals import matches_selector
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _CALL_TIMEOUT_S = 2.0
-_HANDOVER_SECONDS = 30.0
+_HANDOVER_TIMEOUT_S = 30.0
 
 
-def working_nodes() -> list[str]:
+def eligible_nodes() -> list[str]:
     """Returns the ids of the live serving nodes, or of all live nodes if there are none."""
     live_nodes = [node for node in ray.nodes() if node["Alive"]]
     serving_nodes = [
@@ -65,7 +65,7 @@ class StreamWorkers:
         """Returns the names of the workers and event writer that should move to another node."""
         if len(ray.nodes()) < 2 or single_node_settings(self._platform.settings):
             return frozenset()
-        nodes = working_nodes()
+        nodes = eligible_nodes()
         workers = [name for name in names if name.startswith(f"{STREAM}:")]
         reported_nodes = call_workers("node", [*workers, *({EVENTS} & set(names))], _CALL_TIMEOUT_S)
         is_misplaced = reported_nodes.pop(EVENTS, nodes[0]) not in nodes
@@ -82,7 +82,7 @@ class StreamWorkers:
         stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
         local_node = str(ray.get_runtime_context().get_node_id())
         tied = bool(single_node_settings(self._platform.settings))
-        node = local_node if tied else least_loaded_node(self._placements, working_nodes())
+        node = local_node if tied else least_loaded_node(self._placements, eligible_nodes())
         self._placements[name] = node
         return start_worker(self._platform, stream, int(partition), node=node, tied=tied)
 
@@ -96,7 +96,7 @@ class StreamWorkers:
 
 def hand_over(names: Collection[str]) -> None:
     """Tells workers to save snapshots and release their partitions, subject to a timeout."""
-    call_workers("stop", names, _HANDOVER_SECONDS)
+    call_workers("stop", names, _HANDOVER_TIMEOUT_S)
 
 
 def running_workers() -> list[str]:

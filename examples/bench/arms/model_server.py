@@ -37,9 +37,9 @@ _FULL_RESPONSE = _full_response()
 _STREAM_HEAD = (
     b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 )
-_FIRST = _event({"role": "assistant", "content": ""})
+_FIRST_CHUNK = _event({"role": "assistant", "content": ""})
 _WORD = _event({"content": " word"})
-_LAST = _event({}, "stop") + _chunk(b"data: [DONE]\n\n") + _chunk(b"")
+_LAST_CHUNK = _event({}, "stop") + _chunk(b"data: [DONE]\n\n") + _chunk(b"")
 
 
 class ModelConnection(asyncio.Protocol):
@@ -66,7 +66,7 @@ class ModelConnection(asyncio.Protocol):
             body = self._buffer[end + 4 : end + 4 + length]
             self._buffer = self._buffer[end + 4 + length :]
             if b'"stream":true' in body or b'"stream": true' in body:
-                self._transport.write(_STREAM_HEAD + _FIRST)
+                self._transport.write(_STREAM_HEAD + _FIRST_CHUNK)
                 interval_s = int(interval_ms) / 1_000
                 self._loop.call_soon(self._words, int(words), interval_s)
             else:
@@ -79,7 +79,7 @@ class ModelConnection(asyncio.Protocol):
         if remaining > 1:
             self._loop.call_later(interval_s, self._words, remaining - 1, interval_s)
         else:
-            self._transport.write(_LAST)
+            self._transport.write(_LAST_CHUNK)
 
 
 async def main(port: int) -> None:

@@ -36,8 +36,8 @@ Feature = TypeVar("Feature", bound=Aggregation | Expr)
 _ORDERINGS = frozenset({"lt", "le", "gt", "ge"})
 _COMPARISONS = _ORDERINGS | {"eq", "ne", "is_in"}
 _SAME_UNIT = frozenset({"add", "sub", "mod", "clip", "fill_null"})
-_UNIT_OF_ARGUMENT = frozenset({"abs", "neg", "floor", "ceil", "cast"})
-_UNIT_OF_EVENTS = frozenset(
+_UNIT_PRESERVING_OPS = frozenset({"abs", "neg", "floor", "ceil", "cast"})
+_UNIT_PRESERVING_AGGREGATIONS = frozenset(
     {"sum", "mean", "min", "max", "first", "last", "stddev", "top_k", "approx_quantiles"}
 )
 
@@ -62,7 +62,7 @@ class Units:
 
     def convert(self, expr: Expr) -> Expr:
         """Converts an expression to consistent units. Raises DefinitionError on a mismatch."""
-        return self._term(expr).expr
+        return self._convert_term(expr).expr
 
     def convert_all(
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
@@ -92,9 +92,9 @@ class Units:
 
     def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
         if isinstance(feature, Expr):
-            term = self._term(feature)
+            term = self._convert_term(feature)
             return term.expr, term.quantity
-        value = None if feature.of is None else self._term(feature.of)
+        value = None if feature.of is None else self._convert_term(feature.of)
         condition = None if feature.condition is None else self.convert(feature.condition)
         of = None if value is None else value.expr
         if of is not feature.of or condition is not feature.condition:
@@ -103,15 +103,15 @@ class Units:
             return feature, COUNT
         if feature.kind == "variance":
             return feature, power_of(value.quantity, 2)
-        return feature, value.quantity if feature.kind in _UNIT_OF_EVENTS else UNKNOWN
+        return feature, value.quantity if feature.kind in _UNIT_PRESERVING_AGGREGATIONS else UNKNOWN
 
-    def _term(self, expr: Expr) -> Term:
+    def _convert_term(self, expr: Expr) -> Term:
         if not isinstance(expr, Call):
             return Term(expr, self._quantity_of_leaf(expr))
         self._warn_of_untyped_columns(expr)
         if expr.op in ("mul", "div", "floordiv"):
-            return ProductConverter(self._term, self._current).convert(expr)
-        terms = [self._term(arg) for arg in expr.args]
+            return ProductConverter(self._convert_term, self._current).convert(expr)
+        terms = [self._convert_term(arg) for arg in expr.args]
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
             return add_to_time(expr, *terms)
         terms, quantity = self._convert_args(expr, terms)
@@ -211,6 +211,6 @@ def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
         return PENDING
     if call.op == "sqrt":
         return power_of(argument, 0.5)
-    if call.op in _UNIT_OF_ARGUMENT:
+    if call.op in _UNIT_PRESERVING_OPS:
         return argument
     return COUNT if call.op in TIME_PARTS or call.op == "length" else UNKNOWN

@@ -21,13 +21,13 @@ from tondo.features.values.dtypes import DType
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
 _CHOICES = frozenset({"clip", "fill_null", "if"})
-_SAME_VALUE = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
+_PASSTHROUGH_OPS = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
 _FACTORS = {"seconds": 1_000_000, "milliseconds": 1_000}
 _SUFFIXES = {
     "seconds": ("_s", "_sec", "_secs", "_seconds"),
     "milliseconds": ("_ms", "_msec", "_millis", "_milliseconds"),
 }
-_RULE = "Casts between times and integers count microseconds since 1970"
+_CAST_EXPLANATION = "Casts between times and integers count microseconds since 1970"
 
 
 class _Type(Enum):
@@ -72,7 +72,7 @@ class EpochCheck:
             if feature.condition is not None:
                 self._visit(feature.condition)
             value = _Value() if feature.of is None else self._visit(feature.of)
-            value = value if feature.kind in _SAME_VALUE else _Value()
+            value = value if feature.kind in _PASSTHROUGH_OPS else _Value()
         self._values[name] = _Value(value.type) if says_microseconds(name) else value
 
     def _visit(self, expr: Expr) -> _Value:
@@ -101,10 +101,10 @@ class EpochCheck:
     def _visit_call(self, call: Call, args: list[_Value]) -> _Value:
         if call.op == "cast":
             return self._visit_cast(args[0], str(call.params[0]))
-        if call.op in _SAME_VALUE:
+        if call.op in _PASSTHROUGH_OPS:
             return args[0]
         if call.op in ("add", "sub"):
-            args = [_without_lengths(arg) for arg in args]
+            args = [_drop_durations(arg) for arg in args]
         elif call.op not in _COMPARISONS | _CHOICES:
             return _Value()  # a factor is taken as the conversion
         args = args[1:] if call.op == "if" else args
@@ -135,7 +135,7 @@ class EpochCheck:
                 if PLAUSIBLE_TIMES[0] <= number * factor <= PLAUSIBLE_TIMES[1]:
                     self._findings.warn(
                         f"uses {number:.0f} as microseconds, but it looks like {unit} since 1970. "
-                        f"{_RULE}: write {number:.0f} * {factor:_}."
+                        f"{_CAST_EXPLANATION}: write {number:.0f} * {factor:_}."
                     )
 
 
@@ -144,17 +144,18 @@ def _column_warning(name: str, dtype: DType) -> str:
     for unit, suffixes in _SUFFIXES.items():
         if name.lower().endswith(suffixes):
             return (
-                f"uses {name!r} as microseconds, but its name suggests {unit}. {_RULE}: write "
+                f"uses {name!r} as microseconds, but its name suggests {unit}. "
+                f"{_CAST_EXPLANATION}: write "
                 f"({column} * {_FACTORS[unit]:_})."
             )
     return (
-        f"uses {name!r} as microseconds, but its unit is not known. {_RULE}: write "
+        f"uses {name!r} as microseconds, but its unit is not known. {_CAST_EXPLANATION}: write "
         f"({column} * 1_000_000) if it is in seconds, * 1_000 for milliseconds, or * 1 to confirm "
         "microseconds."
     )
 
 
-def _without_lengths(value: _Value) -> _Value:
+def _drop_durations(value: _Value) -> _Value:
     """Drops constants that are whole minutes in µs, since they are probably durations."""
     return replace(value, constants=frozenset(n for n in value.constants if n % MINUTE))
 

@@ -20,7 +20,7 @@ _UNITS = {
     365 * DAY: ("years", "yrs"),
 }
 """Maps each unit's size in µs to its name and abbreviations."""
-_NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
+_NON_DURATION_NAME = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
 """Matches names that end in a unit but are not durations, such as bytes_per_s."""
 
 
@@ -30,7 +30,7 @@ def unit_in_name(column: str) -> float | None:
     first, *others = snake_case.split("_")
     if others[1:] and others[-1] == "min" and (unit := unit_in_name(snake_case[: -len("_min")])):
         return unit  # wait_s_min is a minimum
-    if _NOT_A_LENGTH.search(snake_case):
+    if _NON_DURATION_NAME.search(snake_case):
         return None
     by_suffix = (unit for unit, names in _UNITS.items() if others and others[-1] in names)
     by_prefix = (

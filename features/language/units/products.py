@@ -43,7 +43,7 @@ class ProductConverter:
 
     def convert(self, call: Call) -> Term:
         """Converts a product or quotient as a whole, so the order of factors does not matter."""
-        if self._is_converted_by_hand(call):
+        if self._has_manual_conversion(call):
             if any(isinstance(node, DurationLit) for node in walk(call)):
                 self.findings.warn(_MANUAL_CONVERSION)
             return Term(call, COUNT)
@@ -57,11 +57,11 @@ class ProductConverter:
         unconverted = _with_factors(call, iter(terms))
         if (length := _as_duration(terms, signs)) is not None:
             return Term(unconverted, length)
-        terms, quantity = self._convert_lengths(terms, signs)
+        terms, quantity = self._convert_durations(terms, signs)
         self._add_constant_factors(call, quantity)
         return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted, UNKNOWN))
 
-    def _is_converted_by_hand(self, call: Call) -> bool:
+    def _has_manual_conversion(self, call: Call) -> bool:
         """Whether the call already converts its units, as in ``(t1 - t2) / days(1) * 1e6``."""
         if call.op != "mul":
             return False
@@ -75,7 +75,9 @@ class ProductConverter:
                     return term.expr is seconds and term.quantity.unit == SECOND
         return False
 
-    def _convert_lengths(self, terms: list[Term], signs: list[int]) -> tuple[list[Term], Quantity]:
+    def _convert_durations(
+        self, terms: list[Term], signs: list[int]
+    ) -> tuple[list[Term], Quantity]:
         """Converts several durations or rates to one unit, and returns the product's quantity."""
         powers = {
             term: term.quantity.power * sign
@@ -155,7 +157,7 @@ class ProductConverter:
     def _add_constant_factors(self, call: Call, time_quantity: Quantity) -> None:
         """Records constant factors that may be durations written as plain numbers."""
         if time_quantity.has_unit and time_quantity.unit == SECOND:
-            for constant, sign in _constants(call, 1):
+            for constant, sign in _constant_factors(call, 1):
                 size = abs(constant_value(constant) or 0)
                 if sign * time_quantity.power < 0 and is_multiple(size, MINUTE / 2):
                     self.findings.add_constants([constant])
@@ -212,11 +214,11 @@ def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
         )
 
 
-def _constants(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
+def _constant_factors(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
     """Recursively yields a product's constant factors with their exponents."""
     if isinstance(expr, Call) and expr.op in ("mul", "div", "floordiv"):
         for arg, exponent in _signed_args(expr, sign):
-            yield from _constants(arg, exponent)
+            yield from _constant_factors(arg, exponent)
     elif constant_value(expr) is not None:
         yield expr, sign
 

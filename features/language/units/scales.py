@@ -55,9 +55,10 @@ class ScaleCheck:
         if unit is None or scale is None or scale.column or scale.base != SECOND:
             return
         is_spelled_out = unit >= MILLISECOND and unit_name(unit) in name.lower()
-        if is_spelled_out and _are_different(unit, scale.unit):
+        if is_spelled_out and _units_differ(unit, scale.unit):
             self.warnings.append(
-                f"is in {_describe(scale)}, despite its name. Divide the difference of times by "
+                f"is in {_describe_scale(scale)}, despite its name. Divide the difference "
+                "of times by "
                 f"{unit_call(unit)}."
             )
 
@@ -91,8 +92,9 @@ class ScaleCheck:
         if target == "time":
             if scale and unit_name(scale.unit) not in ("", "microseconds"):
                 self.warnings.append(
-                    f"casts {_describe(scale)} to a time, but the cast counts microseconds since "
-                    f"1970. Write {_factor(scale.unit).replace('/', '//')} before it."
+                    f"casts {_describe_scale(scale)} to a time, but the cast counts "
+                    "microseconds since "
+                    f"1970. Write {_format_factor(scale.unit).replace('/', '//')} before it."
                 )
             return _TIME
         if target not in ("int", "float"):
@@ -113,9 +115,10 @@ class ScaleCheck:
             if call.op != "mul":
                 return None if scale.column or unit <= 0 else replace(scale, unit=unit)
             scale = _without_multiplier(scale)
-            if scale.column and _are_different(scale.unit, unit):
+            if scale.column and _units_differ(scale.unit, unit):
                 self.warnings.append(
-                    f"uses {_describe(scale)} as a number of {unit_name(unit)}. Multiply it by "
+                    f"uses {_describe_scale(scale)} as a number of {unit_name(unit)}. "
+                    "Multiply it by "
                     "the duration of its own unit."
                 )
         number = abs(constant_value(factor) or 1)
@@ -152,7 +155,7 @@ class ScaleCheck:
                 is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND < unit
                 if math.isclose(scale.unit, unit * error) and (error > 1 or is_short):
                     self.warnings.append(
-                        f"divides {_describe(replace(scale, unit=scale.base))} by "
+                        f"divides {_describe_scale(replace(scale, unit=scale.base))} by "
                         f"{scale.unit / scale.base:,.0f}. For {name}, divide by "
                         f"{unit / scale.base:_.0f}."
                     )
@@ -180,24 +183,26 @@ class ScaleCheck:
     def _check_pair(self, first: Scale, second: Scale) -> None:
         if not math.isclose(first.unit, second.unit):
             first, second = _without_multiplier(first), _without_multiplier(second)
-        if _are_different(first.unit, second.unit):
+        if _units_differ(first.unit, second.unit):
             self.warnings.append(
-                f"combines {_describe(first)} with {_describe(second)}. Convert the latter, in "
-                f"parentheses, with {_factor(second.unit / first.unit)}, or write * 1 if it is "
+                f"combines {_describe_scale(first)} with {_describe_scale(second)}. "
+                "Convert the latter, in "
+                f"parentheses, with {_format_factor(second.unit / first.unit)}, or write "
+                "* 1 if it is "
                 "right."
             )
 
     def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
         number = constant_value(operand)
-        if number is not None and (unit := _likely_unit(abs(number), scale, op)):
+        if number is not None and (unit := _guess_unit(abs(number), scale, op)):
             self.warnings.append(
-                f"combines {_describe(scale)} with {number:,}, which looks like "
-                f"{unit_name(unit)}. If so, write {number:_} {_factor(unit / scale.unit)}."
+                f"combines {_describe_scale(scale)} with {number:,}, which looks like "
+                f"{unit_name(unit)}. If so, write {number:_} {_format_factor(unit / scale.unit)}."
             )
         elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
-                f"combines {_describe(scale)} with {name!r}, whose unit is not known. Write "
-                f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe(scale)}."
+                f"combines {_describe_scale(scale)} with {name!r}, whose unit is not known. Write "
+                f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe_scale(scale)}."
             )
 
     def _name_without_unit(self, expr: Expr) -> str | None:
@@ -214,7 +219,7 @@ class ScaleCheck:
         return None
 
 
-def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
+def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
     """Guesses a constant's intended unit if it is implausible in the scale's unit."""
     name, length = unit_name(scale.unit), number * scale.unit
     if not name:
@@ -222,7 +227,7 @@ def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
     if scale.is_epoch and op in _COMPARISONS:
         low, high = PLAUSIBLE_TIMES
         units = (unit for unit in (1e-3, 1, MILLISECOND, SECOND) if low <= number * unit <= high)
-        return next((unit for unit in units if _are_different(unit, scale.unit)), None)
+        return next((unit for unit in units if _units_differ(unit, scale.unit)), None)
     if scale.unit > 2 * MINUTE:
         smaller = (1, MILLISECOND, SECOND)
         return next((unit for unit in smaller if is_multiple(number * unit, DAY)), None)
@@ -258,16 +263,16 @@ def _scale_of_name(column: str) -> Scale | None:
     return Scale(unit, base=unit, column=column) if unit else None
 
 
-def _are_different(unit: float, other: float) -> bool:
+def _units_differ(unit: float, other: float) -> bool:
     """Whether these are two different named units. A mere multiple of a unit does not count."""
     return len({unit_name(unit), unit_name(other)} - {""}) == 2
 
 
-def _describe(scale: Scale) -> str:
+def _describe_scale(scale: Scale) -> str:
     origin = f" (based on the name {scale.column!r})" if scale.column else ""
     return f"{unit_name(scale.unit)}{origin}"
 
 
-def _factor(ratio: float) -> str:
+def _format_factor(ratio: float) -> str:
     sign, number = ("*", ratio) if ratio >= 1 else ("/", 1 / ratio)
     return f"{sign} {round(number) if is_multiple(number, 1) else number:_}"

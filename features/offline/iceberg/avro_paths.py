@@ -54,16 +54,16 @@ class _BlockEditor:
     def changed(self, count: int, struct: StructType, reader: StructReader) -> bytes:
         """Returns the block's ``count`` records with the edits applied."""
         for _ in range(count):
-            self._struct(struct, reader)
+            self._edit_struct(struct, reader)
         self._copy(len(self._content))
         return self._out.getvalue()
 
-    def _struct(self, struct: StructType, reader: StructReader) -> None:
+    def _edit_struct(self, struct: StructType, reader: StructReader) -> None:
         for field, (_, inner) in zip(struct.fields, reader.field_readers, strict=True):
             if field.field_id in self._edits:
                 self._edit(inner, self._edits[field.field_id])
             elif isinstance(inner, StructReader):
-                self._struct(field.field_type, inner)
+                self._edit_struct(field.field_type, inner)
             else:
                 inner.read(self._decoder)
 

@@ -75,7 +75,7 @@ class Erasure:
                 self._replaced[path] = self._rewrite_data_file(read(files[path], None), mask)
             table = self._rewrite_metadata()
         self._report("sweep")
-        removed = _sweep(table)
+        removed = _remove_orphan_files(table)
         return EraseResult(rows, len(files), len(removed), sum(removed))
 
     def _entries(self) -> Iterable[ManifestEntry]:
@@ -198,7 +198,7 @@ class Erasure:
         return Summary(operation=summary.operation, **properties)
 
 
-def _sweep(table: Table) -> list[int]:
+def _remove_orphan_files(table: Table) -> list[int]:
     """Removes a table's files that its metadata does not reference; returns their sizes."""
     copies = ManifestCopies(table.io, table.location())
     copied, needed = copies.files(), ReferencedFiles(table.io)(table)

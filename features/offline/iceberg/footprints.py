@@ -16,12 +16,12 @@ from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.metadata import parse_past, snapshot_of
 from tondo.features.offline.lake import History
 
-_OPENING = b'"snapshots":['
+_SNAPSHOTS_PREFIX = b'"snapshots":['
 
 
 def read_footprint(content: bytes, version: str, previous: Footprint) -> Footprint:
     """Parses a metadata file's footprint, resuming from ``previous``, which may be empty."""
-    start = content.find(_OPENING) + len(_OPENING)
+    start = content.find(_SNAPSHOTS_PREFIX) + len(_SNAPSHOTS_PREFIX)
     length, checksum = previous.cursor or (0, 0)
     if length and zlib.crc32(memoryview(content)[start : start + length]) == checksum:
         content = content[:start] + content[start + length :].removeprefix(b",")

@@ -33,7 +33,7 @@ MAX_PREVIOUS_VERSIONS = 20
 """The number of old metadata files to retain, because readers may still use them."""
 _MAX_CACHED_TABLES = 64
 
-_latest: dict[str, tuple[str, StoredMetadata]] = {}
+_metadata_cache: dict[str, tuple[str, StoredMetadata]] = {}
 """The most recently used metadata file and its content, by metadata folder."""
 
 
@@ -51,7 +51,9 @@ class MetadataStore:
 
     def location(self, name: str) -> str:
         """Returns a table's current metadata location. Raises NoSuchTableError."""
-        query = select(IcebergTables.metadata_location).where(*self._row(tuple(name.split("."))))
+        query = select(IcebergTables.metadata_location).where(
+            *self._row_filter(tuple(name.split(".")))
+        )
         with self._catalog.engine.connect() as connection:
             location = connection.execute(query).scalar()
         if location is None:
@@ -120,13 +122,13 @@ class MetadataStore:
         old_location = table.metadata_location
         statement = (
             update(IcebergTables)
-            .where(*self._row(table.name()), IcebergTables.metadata_location == old_location)
+            .where(*self._row_filter(table.name()), IcebergTables.metadata_location == old_location)
             .values(metadata_location=location, previous_metadata_location=old_location)
         )
         with self._catalog.engine.begin() as connection:
             return bool(connection.execute(statement).rowcount)
 
-    def _row(self, identifier: tuple[str, ...]) -> list[ColumnElement[bool]]:
+    def _row_filter(self, identifier: tuple[str, ...]) -> list[ColumnElement[bool]]:
         return [
             IcebergTables.catalog_name == self._catalog.name,
             IcebergTables.table_namespace == ".".join(identifier[:-1]),
@@ -135,7 +137,7 @@ class MetadataStore:
 
     def _read(self, location: str) -> StoredMetadata:
         """Reads a metadata file. Files are immutable, so the latest one is cached."""
-        cached = _latest.get(_folder(location))
+        cached = _metadata_cache.get(_folder(location))
         if cached and cached[0] == location:
             return cached[1]
         stored = StoredMetadata.parse(
@@ -190,11 +192,11 @@ def current_snapshot_of(metadata: TableMetadata) -> Snapshot | None:
 
 
 def _cache_metadata(location: str, stored: StoredMetadata) -> None:
-    _latest.pop(_folder(location), None)
-    _latest[_folder(location)] = location, stored
-    while len(_latest) > _MAX_CACHED_TABLES:
+    _metadata_cache.pop(_folder(location), None)
+    _metadata_cache[_folder(location)] = location, stored
+    while len(_metadata_cache) > _MAX_CACHED_TABLES:
         with suppress(KeyError, RuntimeError):  # another thread does the same
-            del _latest[next(iter(_latest))]
+            del _metadata_cache[next(iter(_metadata_cache))]
 
 
 def _folder(location: str) -> str:

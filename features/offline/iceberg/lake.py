@@ -171,10 +171,10 @@ class IcebergLake:
                         sort_order=sort_order(table, schema),
                         properties=_PROPERTIES,
                     )
-            while self._widen(table):
+            while self._add_missing_columns(table):
                 pass
 
-    def _widen(self, table: TableSpec) -> bool:
+    def _add_missing_columns(self, table: TableSpec) -> bool:
         """Tries to add missing columns; returns False if there are none."""
         current = self._table(table.name)
         fields = spec_of(table.name, current).lacking(as_stored(table))
@@ -291,7 +291,7 @@ class IcebergLake:
                             table.metadata, part, table.io, write_id, counter
                         )
         except BaseException:
-            _remove(table, [str(write_id)])
+            _remove_staged_files(table, [str(write_id)])
             raise
         return StagedFiles(str(write_id), sum(f.record_count for f in files), tuple(files))
 
@@ -358,7 +358,7 @@ class IcebergLake:
         """Removes staged files, unless they turn out to be committed."""
         committed = {file.data.file_path for file in self.files(name)}
         if not any(file.file_path in committed for group in staged for file in group.files):
-            _remove(self._table(name), [group.write_id for group in staged])
+            _remove_staged_files(self._table(name), [group.write_id for group in staged])
 
     def scan(
         self,
@@ -543,7 +543,7 @@ def _range(data: DataFile, field: int) -> tuple[int, int]:
     )
 
 
-def _remove(table: Table, write_ids: Sequence[str]) -> None:
+def _remove_staged_files(table: Table, write_ids: Sequence[str]) -> None:
     for write_id in write_ids:
         remove(files_written_by(f"{table.location()}/data", write_id))
 

@@ -64,10 +64,10 @@ class StoredMetadata:
         """Parses a metadata file, reusing the ``earlier`` lists from a previous file."""
         prefixes = {}
         for name, cached in earlier.items():
-            head, opening, tail = content.partition(_opening(name) + cached.text)
+            head, opening, tail = content.partition(_list_prefix(name) + cached.text)
             if opening:
                 prefixes[name] = cached
-                content = head + _opening(name) + tail.removeprefix(b",")
+                content = head + _list_prefix(name) + tail.removeprefix(b",")
         data = orjson.loads(content)
         metadata = TableMetadataUtil.parse_obj(data)
         lists = {
@@ -88,8 +88,8 @@ class StoredMetadata:
         """Yields the serialized metadata file in chunks."""
         empty = self.metadata.model_copy(update={name: [] for name in _GROWING_LISTS.values()})
         rest = empty.model_dump_json().encode()
-        for name in sorted(self.lists, key=lambda name: rest.index(_opening(name))):
-            before, opening, rest = rest.partition(_opening(name))
+        for name in sorted(self.lists, key=lambda name: rest.index(_list_prefix(name))):
+            before, opening, rest = rest.partition(_list_prefix(name))
             yield from (before, opening, self.lists[name].text)
         yield rest
 
@@ -115,7 +115,7 @@ def _extend_lists(
         yield name, prefix.extend(new, b",".join(item.model_dump_json().encode() for item in new))
 
 
-def _opening(name: str) -> bytes:
+def _list_prefix(name: str) -> bytes:
     # Quotes inside JSON strings are escaped, so this can only match the list itself.
     return f'"{name}":['.encode()
 

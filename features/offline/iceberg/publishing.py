@@ -238,11 +238,11 @@ def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableU
     that has a snapshot with a higher one. The newest snapshot is therefore added, or re-added,
     last.
     """
-    contents = {snapshot.snapshot_id: _content(snapshot) for snapshot in new.snapshots}
+    contents = {snapshot.snapshot_id: _comparison_key(snapshot) for snapshot in new.snapshots}
     retained = {
         snapshot.snapshot_id
         for snapshot in old.snapshots
-        if contents.get(snapshot.snapshot_id) == _content(snapshot)
+        if contents.get(snapshot.snapshot_id) == _comparison_key(snapshot)
     }
     newest = max(new.snapshots, key=_sequence_number, default=None)
     if newest and (
@@ -270,7 +270,7 @@ def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableU
             yield SetSnapshotRefUpdate(ref_name=name, **ref.model_dump(by_alias=True))
 
 
-def _content(snapshot: Snapshot) -> tuple[str, Operation | None]:
+def _comparison_key(snapshot: Snapshot) -> tuple[str, Operation | None]:
     """Returns the fields to compare. Older Tondo versions used another compaction operation."""
     return snapshot.manifest_list, snapshot.summary.operation if snapshot.summary else None
 

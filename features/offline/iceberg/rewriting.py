@@ -26,7 +26,7 @@ TARGET_FILE_BYTES = 32 << 20
 COMPACT = "compact"
 """The snapshot kind for compactions, which do not change any rows."""
 _MIN_FILE_BYTES = 64 << 10
-_GROWTH = 4
+_MAX_SIZE_RATIO = 4
 
 
 def replace_rows(
@@ -96,7 +96,7 @@ def _count_mergeable(files: Sequence[DataFile]) -> int:
     for count, file in enumerate(files, 1):
         if total + _size(file) > TARGET_FILE_BYTES:
             break
-        if _size(file) <= _GROWTH * total:
+        if _size(file) <= _MAX_SIZE_RATIO * total:
             worthwhile = count
         total += _size(file)
     return worthwhile

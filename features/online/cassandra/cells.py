@@ -34,9 +34,9 @@ _MAX_REWRITES = (1 << 31) - 1
 _REWRITE_COUNT = struct.Struct("<i")
 _POSITION = b"position"
 TAIL = "tail"
-_STEP = 16  # µs for each event; timestamps stay behind the clock up to 62,500 events/s
-_OLD_STEP = 1 << 16
-_MARGIN = 1 << 28  # µs: four minutes, or 16 million events
+_US_PER_EVENT = 16  # µs for each event; timestamps stay behind the clock up to 62,500 events/s
+_LEGACY_US_PER_EVENT = 1 << 16
+_DELETE_MARGIN_US = 1 << 28  # µs: four minutes, or 16 million events
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,22 +120,24 @@ def unpack_head_cell(key: bytes, raw: bytes, description: str) -> tuple[Head, by
     return unpack_head(payload[:HEAD_BYTES]), payload[HEAD_BYTES:]
 
 
-def new_tail(now: int) -> str:
+def new_tail_name(now: int) -> str:
     """Generates a unique name for a tail."""
     return _new_part_name(TAIL, now)
 
 
-def new_head(partition: int, offset: int, now: int) -> str:
+def new_head_name(partition: int, offset: int, now: int) -> str:
     """Generates a unique name for a head that starts at ``offset``."""
-    return _new_part_name(f"head.{partition}", now - offset * _STEP)
+    return _new_part_name(f"head.{partition}", now - offset * _US_PER_EVENT)
 
 
 def head_timestamp(name: str, position: StoredPosition) -> int:
     """Returns the Cassandra write timestamp for head cells written at ``position``."""
     start = _base_time(name)
     if start is None:  # release 0.1 used the Unix epoch as the base
-        return position.head.offset * _OLD_STEP + min(position.again, _OLD_STEP - 1)
-    return start + position.head.offset * _STEP + min(position.again, _STEP - 1)
+        return position.head.offset * _LEGACY_US_PER_EVENT + min(
+            position.again, _LEGACY_US_PER_EVENT - 1
+        )
+    return start + position.head.offset * _US_PER_EVENT + min(position.again, _US_PER_EVENT - 1)
 
 
 def removal_timestamp(name: str, last: StoredPosition, now: int) -> int:
@@ -146,10 +148,10 @@ def removal_timestamp(name: str, last: StoredPosition, now: int) -> int:
     """
     start = _base_time(name)
     if start is None:
-        return max(now, head_timestamp(name, last)) + _MARGIN
+        return max(now, head_timestamp(name, last)) + _DELETE_MARGIN_US
     if name.startswith(TAIL):
-        return start + _MARGIN
-    return (now if last.again < 0 else head_timestamp(name, last)) + _MARGIN
+        return start + _DELETE_MARGIN_US
+    return (now if last.again < 0 else head_timestamp(name, last)) + _DELETE_MARGIN_US
 
 
 def _new_part_name(kind: str, start: int) -> str:

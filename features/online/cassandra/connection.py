@@ -36,7 +36,7 @@ _MAX_DIRECT_STATEMENTS = 16
 _PROTOCOL = 5  # Cassandra 4.0 and later
 _WRITE_ATTEMPTS = 3
 _RECONNECT_S = 1.0
-_PAUSE_S = 0.05
+_RETRY_DELAY_S = 0.05
 _CHECK_NODES = "Check that the Cassandra nodes are reachable and in the configured data center."
 _SPECULATE_AFTER = 0.25  # fraction of the deadline before a second coordinator is tried
 _ERRORS = (DriverException, ErrorMessage, NoHostAvailable, ConnectionException, ConnectionBusy)
@@ -192,9 +192,9 @@ class Database:
             try:
                 return self._execute(data_center, self._prepare(statement), values)
             except (DriverException, ErrorMessage) as error:
-                if time.monotonic() >= deadline or not schema.lacks_tables(error):
+                if time.monotonic() >= deadline or not schema.is_missing_table_error(error):
                     raise
-            threading.Event().wait(_PAUSE_S)
+            threading.Event().wait(_RETRY_DELAY_S)
 
     def _execute(
         self, profile: str, prepared_statement: Any, values: Sequence[Row]
@@ -273,11 +273,15 @@ class Database:
             self._prepared[statement] = prepared_statement
         return prepared_statement
 
-    def _profiles(self) -> dict[Any, Any]:
+    def _build_profiles(self) -> dict[Any, Any]:
         """Builds an execution profile per data center. Internal queries may use any node."""
         names = self.data_centres.all
-        profiles = {n: _profile(n, ConsistencyLevel.LOCAL_QUORUM, self._timeout_s) for n in names}
-        profiles[EVERYWHERE] = _profile(names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s)
+        profiles = {
+            n: _execution_profile(n, ConsistencyLevel.LOCAL_QUORUM, self._timeout_s) for n in names
+        }
+        profiles[EVERYWHERE] = _execution_profile(
+            names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s
+        )
         any_node = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
         return {EXEC_PROFILE_DEFAULT: any_node if names[1:] else profiles[names[0]], **profiles}
 
@@ -290,7 +294,7 @@ class Database:
             list(options.contact_points),
             port=options.port,
             protocol_version=_PROTOCOL,
-            execution_profiles=self._profiles(),
+            execution_profiles=self._build_profiles(),
             auth_provider=self._auth,
             ssl_context=self._tls,
             connect_timeout=options.deadline_s,
@@ -326,7 +330,7 @@ def first_success(names: Sequence[str], query: Callable[[str], T]) -> T:
     return query(names[-1])
 
 
-def _profile(data_center: str, consistency: int, deadline_s: float) -> Any:
+def _execution_profile(data_center: str, consistency: int, deadline_s: float) -> Any:
     return ExecutionProfile(
         load_balancing_policy=policies.TokenAwarePolicy(
             policies.DCAwareRoundRobinPolicy(local_dc=data_center)
@@ -360,12 +364,12 @@ def translate_errors() -> Iterator[None]:
         yield
     except _ERRORS as error:
         message = f"Cassandra request failed: {type(error).__name__}: {error}"
-        raise Unavailable(message, _hint(error)) from error
+        raise Unavailable(message, _error_hint(error)) from error
 
 
-def _hint(error: Exception) -> str:
+def _error_hint(error: Exception) -> str:
     if isinstance(error, NoHostAvailable):
         return _CHECK_NODES
-    if schema.lacks_tables(error):
-        return schema.COMPARE_SCHEMAS
+    if schema.is_missing_table_error(error):
+        return schema.SCHEMA_MISMATCH_HINT
     return "Run `nodetool status` to check that enough replicas in the data center are up."

@@ -81,7 +81,9 @@ class Ledgers:
             if new_ledger == snapshot.ledger:
                 return
             try:
-                if self._swap(data_center, view, snapshot.number, pack_ledger(view, new_ledger)):
+                if self._compare_and_set(
+                    data_center, view, snapshot.number, pack_ledger(view, new_ledger)
+                ):
                     self._update_cache(
                         view, CachedLedger(new_ledger, snapshot.number + 1, snapshot.at)
                     )
@@ -110,7 +112,7 @@ class Ledgers:
         self._update_cache(view, states[latest])
         return latest, states[latest]
 
-    def _swap(self, data_center: str, view: str, revision: int, raw: bytes) -> bool:
+    def _compare_and_set(self, data_center: str, view: str, revision: int, raw: bytes) -> bool:
         """Compare-and-sets the ledger against the expected revision. Returns True on success.
 
         The write targets every data center if all of them are healthy.

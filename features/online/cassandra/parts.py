@@ -74,7 +74,7 @@ class PartStore:
         max_key: bytes | None = None
         for index, chunk in enumerate(batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
             out_of_order = [] if max_key is None else [key for key in chunk if key <= max_key]
-            count += len(chunk) - self._count(view, tail, out_of_order)
+            count += len(chunk) - self._count_existing(view, tail, out_of_order)
             max_key = max(chunk) if max_key is None else max(max_key, *chunk)
             sealed = {key: seal_cell(key, cell) for key, cell in chunk.items()}
             entities = {partition_key(key): cell for key, cell in sealed.items()}
@@ -175,7 +175,7 @@ class PartStore:
                 self._manifest_cache.clear()
             self._manifest_cache.update((name, entity) for entity in new_entities)
 
-    def _count(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
+    def _count_existing(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
         """Counts the keys that are already in the tail."""
         rows = [(partition_key(key), view, tail.number, tail.name) for key in keys]
         return sum(bool(rows_of_key) for rows_of_key in self._database.execute_many(_EXISTS, rows))

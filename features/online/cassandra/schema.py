@@ -30,7 +30,7 @@ TABLES = (
 )
 _STRATEGY = "NetworkTopologyStrategy"
 _TABLE_NAMES = ("cells", "ledgers", "positions", "manifests")
-COMPARE_SCHEMAS = (
+SCHEMA_MISMATCH_HINT = (
     "A newly started node needs a moment to receive the schema. If the error persists, run "
     "`nodetool describecluster` to check that all nodes have the same schema."
 )
@@ -61,7 +61,8 @@ def create_schema(
     if metadata is None:
         copies = dict.fromkeys(data_centres, replication)
         session.execute(
-            f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = {_replication(copies)}",
+            f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = "
+            f"{_replication_cql(copies)}",
             timeout=_TIMEOUT_S,
         )
     elif len(data_centres) > 1:
@@ -80,10 +81,12 @@ def _wait_for_schema_agreement(cluster: Any) -> None:
     try:
         cluster.refresh_schema_metadata()
     except DriverException:
-        raise Unavailable("the Cassandra nodes disagree on the schema", COMPARE_SCHEMAS) from None
+        raise Unavailable(
+            "the Cassandra nodes disagree on the schema", SCHEMA_MISMATCH_HINT
+        ) from None
 
 
-def _replication(copies: Mapping[str, int]) -> str:
+def _replication_cql(copies: Mapping[str, int]) -> str:
     quoted = {name.replace("'", "''"): number for name, number in copies.items()}
     factors = "".join(f", '{name}': {number:d}" for name, number in quoted.items())
     return f"{{'class': '{_STRATEGY}'{factors}}}"
@@ -99,12 +102,12 @@ def _check_replication(
         copies = {**factors, **dict.fromkeys(missing, replication)}
         raise BadInput(
             f"keyspace {keyspace} has no replicas in {', '.join(missing)}",
-            f"Run `ALTER KEYSPACE {keyspace} WITH replication = {_replication(copies)}`, then "
+            f"Run `ALTER KEYSPACE {keyspace} WITH replication = {_replication_cql(copies)}`, then "
             "`nodetool rebuild` there, and materialize every view.",
         )
 
 
-def lacks_tables(error: Exception) -> bool:
+def is_missing_table_error(error: Exception) -> bool:
     """Checks whether an error was caused by a node that has not received the schema yet.
 
     A node that was down when the tables were created syncs the schema a few seconds after startup.

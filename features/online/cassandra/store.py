@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from tondo.features.errors import Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.cassandra.cells import (
-    new_head,
-    new_tail,
+    new_head_name,
+    new_tail_name,
     removal_timestamp,
     unpack_head_cell,
 )
@@ -72,7 +72,7 @@ class CassandraStore(OnlineStore):
         """
         view, ledgers = version.view, self._ledgers
         now = self._clock.now()
-        tail = VersionPart(version.number, new_tail(now), now)
+        tail = VersionPart(version.number, new_tail_name(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
             count, acked_by = self._parts.fill_tail(view, tail, cells)
@@ -246,7 +246,7 @@ class CassandraStore(OnlineStore):
         ]
         if existing is not None:
             return existing
-        name = new_head(partition, offset, self._clock.now())
+        name = new_head_name(partition, offset, self._clock.now())
 
         def with_new_head(ledger: Ledger) -> Ledger:
             if catalog.entry_of(ledger.entries, version).heads[partition] is not None:

@@ -15,10 +15,10 @@ from tondo.features.online.store import EntityCells, Head, Version
 _KEY_BYTES = 511  # LMDB's limit
 _POSITION = bytes(_KEY_BYTES)  # the key of a head's position; no cell has it
 
-Get = Callable[[bytes], Any]
+KeyLookup = Callable[[bytes], Any]
 """Looks up a stored key in one file, in one transaction; returns bytes or None."""
 
-ReadSnapshot = tuple[Version, Get, Sequence[Get | None], tuple[Head, ...]]
+ReadSnapshot = tuple[Version, KeyLookup, Sequence[KeyLookup | None], tuple[Head, ...]]
 """A (version, tail getter, head getters, head positions) tuple."""
 
 
@@ -49,7 +49,7 @@ class VersionFiles:
         tail = self.tail().get
         if not self.heads:
             return self.version, tail, (), ()
-        getters: list[Get | None] = []
+        getters: list[KeyLookup | None] = []
         positions = []
         for head in self.heads:
             if head is None:

@@ -27,7 +27,7 @@ _PORTION_BYTES = 16 << 20
 _SPARE_TXNS = 8  # read transactions that are kept for reuse: ten times faster than new ones
 
 _ALREADY_OPEN = "already open in this process"
-_CLOSING_TRIES, _CLOSING_SECONDS = 100, 0.01
+_OPEN_RETRIES, _OPEN_RETRY_DELAY_S = 100, 0.01
 
 _CORRUPTION_ERRORS = (
     FileNotFoundError,
@@ -80,7 +80,7 @@ def _try_write(environment: Any, rows: list[tuple[bytes, bytes]]) -> bool:
 def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any:
     """Returns a file's process-wide LMDB environment. Raises FileNotFoundError if it is missing."""
     with _OPEN_LOCK:
-        environment = _ENVIRONMENTS.get(_identity(path)) if path.exists() else None
+        environment = _ENVIRONMENTS.get(_inode_key(path)) if path.exists() else None
         if environment is not None:
             return environment
         if not create:
@@ -91,7 +91,7 @@ def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any
             new_environment.close()
             remove(path)
             raise _not_found_error(path)
-        _ENVIRONMENTS[_identity(path)] = new_environment
+        _ENVIRONMENTS[_inode_key(path)] = new_environment
         return new_environment
 
 
@@ -110,13 +110,13 @@ def _open(path: Path, **options: Any) -> Any:
     The binding tracks open files by inode. A new file may reuse the inode of a file that another
     thread is still closing, and then briefly appears to be open.
     """
-    for _ in range(_CLOSING_TRIES):
+    for _ in range(_OPEN_RETRIES):
         try:
             return lmdb.open(str(path), subdir=False, mode=0o644, **options)
         except lmdb.Error as error:
             if _ALREADY_OPEN not in str(error):
                 raise
-        time.sleep(_CLOSING_SECONDS)
+        time.sleep(_OPEN_RETRY_DELAY_S)
     return lmdb.open(str(path), subdir=False, mode=0o644, **options)
 
 
@@ -124,7 +124,7 @@ def _not_found_error(path: Path) -> FileNotFoundError:
     return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
 
 
-def _identity(path: Path) -> tuple[int, int]:
+def _inode_key(path: Path) -> tuple[int, int]:
     status = path.stat()
     return status.st_dev, status.st_ino
 

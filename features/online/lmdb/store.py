@@ -205,12 +205,15 @@ class LmdbStore(OnlineStore):
 
         def erase_from_entry(entry: VersionEntry) -> VersionEntry:
             heads = tuple(
-                name and self._renewed(self._open_head(name), name, stored_keys, removed)
+                name
+                and self._rewrite_without_keys(self._open_head(name), name, stored_keys, removed)
                 for name in entry.heads
             )
             tail = entry.tail
             if tail is not None:
-                name = self._renewed(self._open_tail(tail), tail.name, stored_keys, removed)
+                name = self._rewrite_without_keys(
+                    self._open_tail(tail), tail.name, stored_keys, removed
+                )
                 tail = tail if name == tail.name else _tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
 
@@ -219,7 +222,7 @@ class LmdbStore(OnlineStore):
             self._now()
         return sum(removed)
 
-    def _renewed(
+    def _rewrite_without_keys(
         self, environment: Any, name: str, stored_keys: frozenset[bytes], removed: list[int]
     ) -> str:
         """Copies a file without the keys and returns the new name, or ``name`` if none match."""

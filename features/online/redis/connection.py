@@ -65,10 +65,10 @@ def translate_errors(what: str) -> Iterator[None]:
     try:
         yield
     except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
-        raise Unavailable(f"{what} cannot be reached: {error}", _hint(error)) from error
+        raise Unavailable(f"{what} cannot be reached: {error}", _error_hint(error)) from error
 
 
-def _hint(error: Exception) -> str:
+def _error_hint(error: Exception) -> str:
     message = str(error)
     if isinstance(error, (redis.exceptions.MovedError, redis.exceptions.ClusterCrossSlotError)):
         return "Use a standalone Redis, not a cluster: reads require multi-key transactions."

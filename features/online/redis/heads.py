@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 import redis
 
 from tondo.features.online.catalog import Entries, encode, entry_of, files, with_head
-from tondo.features.online.redis.scripts import COVER, LOST, MARK, MERGE, STALE, WRITE_HEAD
+from tondo.features.online.redis.scripts import ATTACH_OVERLAY, LOST, MARK, MERGE, STALE, WRITE_HEAD
 from tondo.features.online.redis.versions import (
     HEAD,
     MAX_ATTEMPTS,
@@ -44,7 +44,7 @@ class RedisHeadWriter:
         self._portion = portion
         self._written_offsets: dict[str, int] = {}
         self._write_script = client.register_script(WRITE_HEAD)
-        self._cover_script = client.register_script(COVER)
+        self._attach_script = client.register_script(ATTACH_OVERLAY)
         self._merge_script = client.register_script(MERGE)
 
     def write(self, version: Version, partition: int, cells: Iterable[Cell], head: Head) -> None:
@@ -113,7 +113,7 @@ class RedisHeadWriter:
             layer_names = overlay if name is None else f"{overlay} {name}"
             after = encode(with_head(current.entries, version, partition, layer_names))
             base = self._versions.piece_key(name or overlay)
-            status = self._cover_script(
+            status = self._attach_script(
                 keys=[self._versions.key(view), base, self._versions.piece_key(overlay)],
                 args=[*self._script_args(current, name or overlay, head), after, cell_count],
             )

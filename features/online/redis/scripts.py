@@ -54,7 +54,7 @@ return 1
 """
 """Writes a head's cells and position, unless the stored offset is higher."""
 
-COVER = """
+ATTACH_OVERLAY = """
 -- KEYS: the view's versions, the head, the piece to lay over it; if there is no head yet, twice
 -- that piece. ARGV: as for a write to a head, then the new versions and the piece's mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end

@@ -110,7 +110,7 @@ class RedisStore(OnlineStore):
                 queries = build_queries(entities, self._versions.seen, at)
                 replies = self._ask(list(queries.values()))
                 if self._is_current(queries, replies):
-                    return self._found(queries, entities, replies)
+                    return self._parse_replies(queries, entities, replies)
         raise versions.contention_error(entities[0][0])
 
     def views(self) -> tuple[str, ...]:
@@ -164,7 +164,7 @@ class RedisStore(OnlineStore):
                 is_current = False
         return is_current
 
-    def _found(
+    def _parse_replies(
         self, queries: dict[str, ViewQuery], entities: Sequence[EntityKey], replies: list[Any]
     ) -> list[EntityCells]:
         rest = iter(replies[1:])
@@ -198,7 +198,7 @@ class ViewQuery:
         if self.entry is None:
             return dict.fromkeys(self.keys, _UNPUBLISHED)
         entry, version = self.entry, self.entry.version
-        tail = self._cells(next(replies))[1:]
+        tail = self._verify_cells(next(replies))[1:]
         heads: list[Sequence[bytes | None]] = []
         positions: list[Head] = []
         for name in entry.heads:
@@ -206,10 +206,10 @@ class ViewQuery:
                 heads.append([None] * len(tail))
                 positions.append(Head(0, None, version.cut))
                 continue
-            mark, *cells = self._cells(next(replies))
+            mark, *cells = self._verify_cells(next(replies))
             positions.append(unpack_head(unseal_cell(MARK, mark or b"", f"a head of {self.view}")))
             for _ in versions.layers(name)[1:]:
-                base = self._cells(next(replies))[1:]
+                base = self._verify_cells(next(replies))[1:]
                 cells = [b if cell is None else cell for cell, b in zip(cells, base, strict=True)]
             heads.append(cells)
         by_key = zip(*heads, strict=True) if heads else ((),) * len(tail)
@@ -219,7 +219,7 @@ class ViewQuery:
             for key, cell, head_cells in zip(self.keys, tail, by_key, strict=True)
         }
 
-    def _cells(self, reply: list[bytes | None]) -> list[bytes | None]:
+    def _verify_cells(self, reply: list[bytes | None]) -> list[bytes | None]:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
         mark, *raw = reply
         if not mark:

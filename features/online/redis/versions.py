@@ -23,7 +23,7 @@ MAX_ATTEMPTS = 50
 """The maximum number of attempts under contention."""
 
 TAIL, HEAD = "tail", "head"
-UNFINISHED_SECONDS = 86_400
+UNFINISHED_TTL_S = 86_400
 """The TTL of a piece that no version references yet."""
 _WRITE_ATTEMPTS = 3
 
@@ -133,7 +133,7 @@ class Versions:
         key = self.piece_key(name)
         with self._client.pipeline(transaction=True) as pipe:
             pipe.hset(key, MARK, b"")
-            pipe.expire(key, UNFINISHED_SECONDS)
+            pipe.expire(key, UNFINISHED_TTL_S)
             pipe.execute()
         # A retried HSET may report no new fields, so this is a lower bound.
         added = sum(self._write_batch(key, batch) for batch in batches)

@@ -80,21 +80,21 @@ class MemoryTier(CacheTier):
             self.size -= len(name) + len(item[0])
 
 
-_SPREAD = 50  # 2 % TTL jitter: more lowers the hit rate, less causes bursts of expirations
+_JITTER_DIVISOR = 50  # 2 % TTL jitter: more lowers the hit rate, less causes bursts of expirations
 
 Lookups = Mapping[bytes, tuple[EntityKey, Version]]
 """Maps each cache key to its (view, entity key) and version."""
 _FETCH_TIME = struct.Struct("<q")
 _LENGTH = struct.Struct("<i")
 _ABSENT_LENGTH = _LENGTH.pack(-1)
-_NAME_BYTES = 20
+_CACHE_KEY_BYTES = 20
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
 def shared_life(life_us: int, key: bytes, *, is_known: bool = True) -> int:
     """Returns the jittered TTL of an entity's cells in shared caches, at most ``life_us``."""
-    return jittered_ttl(life_us, key, is_known=is_known, spread=_SPREAD)
+    return jittered_ttl(life_us, key, is_known=is_known, spread=_JITTER_DIVISOR)
 
 
 class CachedReads(OnlineReads):
@@ -233,7 +233,7 @@ class CachedReads(OnlineReads):
 
 def cache_key(version: Version, key: bytes) -> bytes:
     """Returns the cache key for an entity in a version: a hash that hides the entity key."""
-    return blake2b(key, digest_size=_NAME_BYTES, key=_digest(version)).digest()
+    return blake2b(key, digest_size=_CACHE_KEY_BYTES, key=_digest(version)).digest()
 
 
 @functools.lru_cache(maxsize=4_096)

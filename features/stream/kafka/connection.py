@@ -18,7 +18,9 @@ from tondo.features.errors import BadInput, Unavailable
 _log = logging.getLogger("tondo.kafka")
 _LOG_INTERVAL_S = 60
 _DURATION = re.compile(r"after \d+ms ")
-_HINT = "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
+_DEFAULT_HINT = (
+    "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
+)
 _HINTS = {
     "authorization failed": "Allow stream.kafka_user to create, describe, configure, read "
     "and write topics, and to use transactions, for names that start with stream.log_prefix.",
@@ -63,9 +65,11 @@ class Access:
         }
         settings = {name: path for name, path in files.items() if path} if self.tls else {}
         for path in settings.values():
-            _read(path, "Use a file in PEM format.")
+            _read_credentials_file(path, "Use a file in PEM format.")
         if self.user:
-            password = _read(self.password_file, "The file must contain only the password.")
+            password = _read_credentials_file(
+                self.password_file, "The file must contain only the password."
+            )
             settings |= {
                 "sasl.mechanism": self.mechanism,
                 "sasl.username": self.user,
@@ -74,7 +78,7 @@ class Access:
         return {"security.protocol": protocol, **settings}
 
 
-def _read(path: str, hint: str) -> str:
+def _read_credentials_file(path: str, hint: str) -> str:
     try:
         return Path(path).read_text()
     except OSError as error:
@@ -83,7 +87,9 @@ def _read(path: str, hint: str) -> str:
 
 def unavailable(target: str, reason: object) -> Unavailable:
     """Builds the error for a failed broker request."""
-    return Unavailable(f"{target} is not responding: {reason}", _hint(str(reason)) or _HINT)
+    return Unavailable(
+        f"{target} is not responding: {reason}", _find_hint(str(reason)) or _DEFAULT_HINT
+    )
 
 
 @contextmanager
@@ -95,7 +101,7 @@ def translate_kafka_errors(target: str) -> Iterator[None]:
         raise unavailable(target, error.args[0].str()) from error
 
 
-def _hint(text: str) -> str | None:
+def _find_hint(text: str) -> str | None:
     return next((hint for phrase, hint in _HINTS.items() if phrase in text.lower()), None)
 
 
@@ -109,8 +115,8 @@ class KafkaConnection:
 
     def __init__(self, servers: str, timeout_s: float, access: Access) -> None:
         self._servers, self._timeout_s, self._access = servers, timeout_s, access
-        self._refusal: str | None = None
-        self._logged: dict[str, float] = {}
+        self._rejection_reason: str | None = None
+        self._last_logged_at: dict[str, float] = {}
 
     def settings(self, **overrides: Any) -> dict[str, Any]:
         """Returns the configuration for a Kafka client."""
@@ -133,28 +139,30 @@ class KafkaConnection:
     @property
     def is_refused(self) -> bool:
         """Whether a broker has rejected a connection since the latest call started."""
-        return self._refusal is not None
+        return self._rejection_reason is not None
 
     def log(self, level: int, form: str, *args: object) -> None:
         """Handles a client's log message, whose last argument describes the event."""
         text, now = _DURATION.sub("", str(args[-1])), time.monotonic()
-        if _hint(text):
-            self._refusal = text
-        if now - self._logged.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
-            self._logged = {t: at for t, at in self._logged.items() if now - at < _LOG_INTERVAL_S}
-            self._logged[text] = now
+        if _find_hint(text):
+            self._rejection_reason = text
+        if now - self._last_logged_at.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
+            self._last_logged_at = {
+                t: at for t, at in self._last_logged_at.items() if now - at < _LOG_INTERVAL_S
+            }
+            self._last_logged_at[text] = now
             _log.log(level, form, *args)
 
     @contextmanager
     def explained(self) -> Iterator[None]:
         """Replaces a timeout error with the broker's reason for rejecting the client, if known."""
-        self._refusal = None
+        self._rejection_reason = None
         try:
             yield
         except Unavailable as error:
-            if self._refusal is None:
+            if self._rejection_reason is None:
                 raise
-            raise unavailable(f"Kafka at {self._servers}", self._refusal) from error
+            raise unavailable(f"Kafka at {self._servers}", self._rejection_reason) from error
 
 
 class Deadline:

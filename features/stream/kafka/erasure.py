@@ -20,7 +20,7 @@ from tondo.features.stream.kafka.topic import (
 from tondo.features.stream.kafka.writer import PartitionWriter
 from tondo.features.stream.log import NEVER
 
-_CHUNK = 256  # events per transaction, all held in memory
+_BATCH_SIZE = 256  # events per transaction, all held in memory
 
 Offsets = Mapping[int, Collection[int]]
 
@@ -43,7 +43,7 @@ class TopicErasure:
             for partition in offsets
         }
 
-    def moved(
+    def move_to_new_topic(
         self,
         readers: Sequence[KafkaPartition],
         writers: Sequence[PartitionWriter],
@@ -83,7 +83,7 @@ class TopicErasure:
         destination = KafkaPartition(self._connection, client, topic, partition)
         writer = PartitionWriter(self._connection, topic, partition, destination, self._row_bytes)
         with closing(client), closing(writer):
-            for records in _chunks(source, source.offset_at(NEVER), source.end().offset):
+            for records in _read_batches(source, source.offset_at(NEVER), source.end().offset):
                 events = [
                     erased_frame(record.frame)
                     if record.frame.offset in offsets_to_erase
@@ -100,15 +100,15 @@ def _unerased_offsets(reader: KafkaPartition, offsets: Collection[int]) -> set[i
         return candidates
     return {
         record.frame.offset
-        for records in _chunks(reader, min(candidates), max(candidates) + 1)
+        for records in _read_batches(reader, min(candidates), max(candidates) + 1)
         for record in records
         if record.frame.offset in candidates and not record.frame.erased
     }
 
 
-def _chunks(reader: KafkaPartition, start: int, end: int) -> Iterator[list[KafkaRecord]]:
+def _read_batches(reader: KafkaPartition, start: int, end: int) -> Iterator[list[KafkaRecord]]:
     """Yields batches of records with offsets in [start, end)."""
     while start < end:
-        records = reader.records(start, min(_CHUNK, end - start))
+        records = reader.records(start, min(_BATCH_SIZE, end - start))
         yield records
         start += len(records)

@@ -19,7 +19,7 @@ from tondo.features.system.clock import Clock
 ROW_BYTES = 16 << 20
 """The maximum row size in bytes."""
 
-_CLIENTS = 4  # the number of partitions that can be read concurrently
+_MAX_CONSUMERS = 4  # the number of partitions that can be read concurrently
 
 
 class KafkaLog(EventLog):
@@ -98,7 +98,7 @@ class KafkaLog(EventLog):
         erasure = TopicErasure(self._connection, self._name, self._topic, self._row_bytes)
         unerased = erasure.unerased_offsets(self._readers, offsets)
         if any(unerased.values()):
-            topic = erasure.moved(self._readers, self._writers, unerased)
+            topic = erasure.move_to_new_topic(self._readers, self._writers, unerased)
             self.close()
             self._use(topic, self.partitions)
         erasure.finish(self._topic)
@@ -129,10 +129,10 @@ class KafkaLog(EventLog):
         connection, row_bytes = self._connection, self._row_bytes
         self._topic = topic
         self._clients = [
-            SharedConsumer(connection, row_bytes) for _ in range(min(partitions, _CLIENTS))
+            SharedConsumer(connection, row_bytes) for _ in range(min(partitions, _MAX_CONSUMERS))
         ]
         self._readers = [
-            KafkaPartition(connection, self._clients[p % _CLIENTS], topic, p)
+            KafkaPartition(connection, self._clients[p % _MAX_CONSUMERS], topic, p)
             for p in range(partitions)
         ]
         self._writers = [

@@ -53,7 +53,7 @@ class KafkaPartition:
             raise expired_offset_error(offset, 0)
         deadline = self._connection.deadline()
         with self._lock:
-            return self._records(offset, limit, deadline)
+            return self._read_records(offset, limit, deadline)
 
     def end(self, deadline: Deadline | None = None) -> PartitionEnd:
         """Returns the end of the partition, where the next event will be written."""
@@ -86,10 +86,10 @@ class KafkaPartition:
     def has(self, offset: int, frame: bytes, deadline: Deadline) -> bool:
         """Returns whether the event at ``offset`` has exactly this frame."""
         with self._lock:
-            records = self._records(offset, 1, deadline)
+            records = self._read_records(offset, 1, deadline)
             return bool(records) and records[0].key == frame
 
-    def _records(self, offset: int, limit: int, deadline: Deadline) -> list[KafkaRecord]:
+    def _read_records(self, offset: int, limit: int, deadline: Deadline) -> list[KafkaRecord]:
         extent = self._reader.extent(deadline)
         try:
             position = self._position_of(offset, extent, deadline)
@@ -159,7 +159,7 @@ class KafkaPartition:
 
     def _refresh_end(self, extent: Extent, deadline: Deadline) -> PartitionEnd:
         if extent.high != self._end.high:
-            last = self._last(extent, deadline)
+            last = self._find_last_record(extent, deadline)
             if last is None and extent.low > 0:
                 raise DamagedData(
                     f"all events in {self.name} were deleted, so the next offset is unknown",
@@ -173,7 +173,7 @@ class KafkaPartition:
             self._end = PartitionEnd(*offset_and_time, extent.high)
         return self._end
 
-    def _last(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
+    def _find_last_record(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
         """Returns the last committed record, or None if the partition is empty."""
         step = 8
         while True:

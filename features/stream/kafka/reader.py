@@ -11,10 +11,10 @@ from tondo.features.errors import NotFound
 from tondo.features.stream.frames import Frame, read_frame
 from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, unavailable
 
-_CHUNK = 10_000
+_POLL_BATCH_SIZE = 10_000
 _POLL_TIMEOUT_S = 1.0
 _GROUP = "tondo"  # Kafka requires a consumer group, but no offsets are committed
-_REMOVED = (KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
+_EXPIRED_OFFSET_CODES = (KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 
 
 class KafkaRecord(NamedTuple):
@@ -132,8 +132,8 @@ class PartitionReader:
         try:
             self._seek(position)
             while len(records) < limit and self._current_position() < high:
-                for message in self._poll(min(limit - len(records), _CHUNK), deadline):
-                    record = self._record(message)
+                for message in self._poll(min(limit - len(records), _POLL_BATCH_SIZE), deadline):
+                    record = self._decode_message(message)
                     if record is not None:
                         records.append(record)
         except BaseException:
@@ -172,18 +172,18 @@ class PartitionReader:
                 raise unavailable(self.name, self._last_error)
             self._consumer.assign([self._topic_partition(self._current_position())])
 
-    def _record(self, message: Message) -> KafkaRecord | None:
+    def _decode_message(self, message: Message) -> KafkaRecord | None:
         """Decodes a message, or returns None for an end-of-partition or error message."""
         error, position = message.error(), message.offset() or 0
         if error is None:
             where = f"event at position {position} of {self.name}"
-            key, payload = _bytes(message.key()), _bytes(message.value())
+            key, payload = _bytes_or_empty(message.key()), _bytes_or_empty(message.value())
             record = KafkaRecord(position, key, read_frame(key, payload, where), payload)
             self._position = record.after
             return record
         if error.code() == KafkaError._PARTITION_EOF:
             self._position = max(self._current_position(), position)
-        elif error.code() in _REMOVED:
+        elif error.code() in _EXPIRED_OFFSET_CODES:
             raise NotFound(
                 f"position {self._position} of {self.name} is no longer retained",
                 "Read from a later offset.",
@@ -196,5 +196,5 @@ class PartitionReader:
         return TopicPartition(self._topic, self._partition, position)
 
 
-def _bytes(value: object) -> bytes:
+def _bytes_or_empty(value: object) -> bytes:
     return value if isinstance(value, bytes) else b""

@@ -35,29 +35,29 @@ from tondo.features.stream.log import partition_count_error
 _FOREVER, _WEEK, _ONE_SECOND = "-1", str(7 * 86_400_000), "1000"
 _RETENTION = "retention.ms"
 _REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION: _FOREVER}
-_BATCH_BYTES = 1 << 20
+_BATCH_OVERHEAD_BYTES = 1 << 20
 """An upper bound on a batch's overhead, in addition to its rows."""
 _CONNECT_TIMEOUT_S = 0.5
 _NO_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
-_NOT_CREATED = "topic creation timed out"
+_CREATE_TIMEOUT_REASON = "topic creation timed out"
 
 
 def current_topic(admin: AdminClient, log: str, deadline: Deadline) -> str:
     """Returns a log's current topic, defaulting to the name of its first topic."""
-    for number in reversed(_numbers(admin, log, deadline)):
+    for number in reversed(_list_topic_numbers(admin, log, deadline)):
         topic = _topic_name(log, number)
-        if _configuration(admin, topic, deadline)[_RETENTION].value == _FOREVER:
+        if _fetch_config(admin, topic, deadline)[_RETENTION].value == _FOREVER:
             return topic
     return log
 
 
 def create_next_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> str:
     """Creates an empty topic with the settings of ``topic``, and returns its name."""
-    new_name = _topic_name(log, max([0, *_numbers(admin, log, deadline)]) + 1)
+    new_name = _topic_name(log, max([0, *_list_topic_numbers(admin, log, deadline)]) + 1)
     partitions = admin.list_topics(topic, timeout=deadline.left).topics[topic].partitions
     config = {
         name: str(entry.value)
-        for name, entry in _configuration(admin, topic, deadline).items()
+        for name, entry in _fetch_config(admin, topic, deadline).items()
         if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value
     }
     config[_RETENTION] = _WEEK
@@ -76,7 +76,7 @@ def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
 
 def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> None:
     """Cleans up superseded topics by emptying the original topic and deleting the rest."""
-    names = [_topic_name(log, number) for number in _numbers(admin, log, deadline)]
+    names = [_topic_name(log, number) for number in _list_topic_numbers(admin, log, deadline)]
     old_topics = [name for name in names if name != topic]
     if old_topics:
         futures = admin.delete_topics(old_topics, operation_timeout=deadline.left)
@@ -85,7 +85,7 @@ def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) 
         )
     if topic != log:
         _set_retention(admin, log, _ONE_SECOND, deadline)
-        numbers = range(_count(admin, log, deadline))
+        numbers = range(_count_partitions(admin, log, deadline))
         partition_ends = [TopicPartition(log, number, -1) for number in numbers]
         _wait_for_results(admin.delete_records(partition_ends), log, deadline)
 
@@ -95,13 +95,13 @@ def _topic_name(log: str, number: int) -> str:
     return f"{log}.g{number}"
 
 
-def _numbers(admin: AdminClient, log: str, deadline: Deadline) -> list[int]:
+def _list_topic_numbers(admin: AdminClient, log: str, deadline: Deadline) -> list[int]:
     """Returns the sorted numeric suffixes of the topics that erasures have created."""
     names = (name.partition(f"{log}.g") for name in admin.list_topics(timeout=deadline.left).topics)
     return sorted(int(end) for start, _, end in names if not start and end.isdecimal())
 
 
-def _configuration(
+def _fetch_config(
     admin: AdminClient,
     topic: str,
     deadline: Deadline,
@@ -152,13 +152,17 @@ def open_topic(
     with translate_kafka_errors(f"the topic {log}"):
         admin = _connect_admin(connection, deadline)
         topic = current_topic(admin, log, deadline)
-        if not _count(admin, topic, deadline):
+        if not _count_partitions(admin, topic, deadline):
             config = _new_configuration(replication, row_bytes)
             spec = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([spec], operation_timeout=deadline.left)
             exists_code = KafkaError.TOPIC_ALREADY_EXISTS
             _wait_for_results(
-                futures, topic, deadline, ignore_code=exists_code, timeout_reason=_NOT_CREATED
+                futures,
+                topic,
+                deadline,
+                ignore_code=exists_code,
+                timeout_reason=_CREATE_TIMEOUT_REASON,
             )
         count = _wait_for_partitions(admin, topic, 1, deadline)
         if count != partitions:
@@ -190,7 +194,7 @@ def remove_topic(connection: KafkaConnection, topic: str) -> None:
         _wait_for_results(futures, topic, deadline, timeout_reason="topic deletion timed out")
 
 
-def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
+def _count_partitions(admin: AdminClient, topic: str, deadline: Deadline) -> int:
     """Returns a topic's partition count, or 0 if the topic does not exist."""
     metadata = admin.list_topics(topic, timeout=deadline.left).topics[topic]
     if metadata.error is not None and metadata.error.code() not in _NO_TOPIC:
@@ -200,9 +204,9 @@ def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
 
 def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadline: Deadline) -> int:
     """Waits for a new topic's partitions to become visible, and returns their count."""
-    while (count := _count(admin, topic, deadline)) < min_count:
+    while (count := _count_partitions(admin, topic, deadline)) < min_count:
         if deadline.is_over:
-            raise unavailable(f"the topic {topic}", _NOT_CREATED)
+            raise unavailable(f"the topic {topic}", _CREATE_TIMEOUT_REASON)
         admin.poll(0.02)
     return count
 
@@ -211,7 +215,7 @@ def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
     """Returns the configuration for a new topic with the given replication factor."""
     config = {
         **_REQUIRED_CONFIG,
-        "max.message.bytes": str(row_bytes + _BATCH_BYTES),
+        "max.message.bytes": str(row_bytes + _BATCH_OVERHEAD_BYTES),
         "min.insync.replicas": str(max(replication - 1, 1)),
         "unclean.leader.election.enable": "false",
     }
@@ -221,7 +225,7 @@ def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
 
 
 def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None:
-    config = _configuration(
+    config = _fetch_config(
         admin, topic, deadline, timeout_reason="could not read its configuration"
     )
     actual = {name: config[name].value for name in _REQUIRED_CONFIG}

@@ -24,7 +24,7 @@ from tondo.features.stream.kafka.partition import KafkaPartition, PartitionEnd
 from tondo.features.stream.rows import PackedRow
 from tondo.features.system.clock import Clock
 
-_FENCED = (
+_FENCED_CODES = (
     KafkaError._FENCED,
     KafkaError.PRODUCER_FENCED,
     KafkaError.INVALID_PRODUCER_EPOCH,
@@ -80,13 +80,13 @@ class PartitionWriter:
             try:
                 self._send(self._acquire_producer(deadline), entries, deadline)
             except BaseException:
-                self._drop()
+                self._discard_producer()
                 raise
 
     def close(self) -> None:
         """Discards the producer."""
         with self._lock:
-            self._drop()
+            self._discard_producer()
 
     def _acquire_producer(self, deadline: Deadline) -> Producer:
         """Returns the producer, first taking over the partition if needed."""
@@ -122,15 +122,15 @@ class PartitionWriter:
             self._end = PartitionEnd(end.offset + len(rows), now, end.high + len(rows) + 1)
             self._partition.wait_for(self._end, deadline)
         except KafkaException as error:
-            self._drop()
+            self._discard_producer()
             self._is_in_doubt |= not _is_fenced(error)
-            if not self._was_added(end.offset, entries[0][0], error, deadline):
+            if not self._was_committed(end.offset, entries[0][0], error, deadline):
                 tries_left = tries - (not _is_fenced(error))
                 if not tries_left:
                     raise self._append_error(error) from error
                 return self._append_with_retry(rows, clock, deadline, tries_left)
         except BaseException:
-            self._drop()
+            self._discard_producer()
             self._is_in_doubt = True
             raise
         self._is_in_doubt = False
@@ -144,7 +144,7 @@ class PartitionWriter:
             self._produce(producer, frame, row, deadline)
         producer.commit_transaction(deadline.left)
 
-    def _was_added(
+    def _was_committed(
         self, offset: int, frame: bytes, error: KafkaException, deadline: Deadline
     ) -> bool:
         """Returns whether an append that reported an error was in fact committed.
@@ -182,7 +182,7 @@ class PartitionWriter:
             "Stop the other process or try again. A partition allows only one writer.",
         )
 
-    def _drop(self) -> None:
+    def _discard_producer(self) -> None:
         """Discards the producer. The next producer resolves any open transaction."""
         if self._producer is not None:
             with suppress(KafkaException):
@@ -191,4 +191,4 @@ class PartitionWriter:
 
 
 def _is_fenced(error: KafkaException) -> bool:
-    return error.args[0].code() in _FENCED
+    return error.args[0].code() in _FENCED_CODES

@@ -21,8 +21,8 @@ from tondo.features.stream.frames import (
 from tondo.features.stream.redis.servers import RedisServers
 from tondo.features.system.redis_server import rewrite_files
 
-_CHUNK = 1_000
-_SWAP = """
+_BATCH_SIZE = 1_000
+_SWAP_SCRIPT = """
 local known = redis.call('HMGET', KEYS[2], 'end', 'settled')
 if known[1] ~= ARGV[1] or known[2] ~= ARGV[2] then return 0 end
 redis.call('SET', KEYS[4], '1')
@@ -36,7 +36,7 @@ class StreamErasure:
 
     def __init__(self, servers: RedisServers) -> None:
         self._servers = servers
-        self._swap = servers.any.register_script(_SWAP)
+        self._swap = servers.any.register_script(_SWAP_SCRIPT)
 
     def erase(self, stream: str, state: str, offsets: Collection[int]) -> int:
         """Erases events from a stream and returns the number newly erased.
@@ -49,7 +49,7 @@ class StreamErasure:
 
     def finish(self, streams: Sequence[str]) -> None:
         """Rewrites the Redis persistence files if any erasure still requires it."""
-        marks = [mark for mark in map(_mark, streams) if self._run_command(mark, "exists")]
+        marks = [mark for mark in map(_marker_key, streams) if self._run_command(mark, "exists")]
         if marks:
             for server in self._servers.all():
                 rewrite_files(server)
@@ -68,7 +68,7 @@ class StreamErasure:
         offsets_to_erase = _unerased_offsets(redis, stream, offsets)
         if offsets_to_erase:
             self._copied(redis, stream, copy_key, offsets_to_erase)
-            keys = [stream, state_key, copy_key, _mark(stream)]
+            keys = [stream, state_key, copy_key, _marker_key(stream)]
             if not self._swap(keys=keys, args=expected_state, client=redis):
                 redis.delete(copy_key)
                 raise Conflict(
@@ -80,10 +80,10 @@ class StreamErasure:
     def _copied(
         self, redis: Any, stream: str, copy_key: str, offsets_to_erase: Collection[int]
     ) -> None:
-        for entries in _chunks(redis, stream):
+        for entries in _read_batches(redis, stream):
             with redis.pipeline(transaction=False) as pipe:
                 for entry in entries:
-                    frame, row = _read(stream, entry)
+                    frame, row = _decode_entry(stream, entry)
                     fields: dict[Any, Any] = entry[1]
                     if frame.offset in offsets_to_erase:
                         ((blank, row),) = reencode_frames([erased_frame(frame)], new_append_id())
@@ -96,31 +96,31 @@ def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[
     """Returns the offsets that exist and are not yet erased."""
     candidates = sorted({offset for offset in offsets if offset >= 0})
     unerased = set()
-    for start in range(0, len(candidates), _CHUNK):
-        chunk = candidates[start : start + _CHUNK]
+    for start in range(0, len(candidates), _BATCH_SIZE):
+        chunk = candidates[start : start + _BATCH_SIZE]
         with redis.pipeline(transaction=False) as pipe:
             for offset in chunk:
                 pipe.xrange(stream, f"{offset}-1", f"{offset}-1")
             responses = pipe.execute()
         for offset, entries in zip(chunk, responses, strict=True):
-            if entries and not _read(stream, entries[0])[0].erased:
+            if entries and not _decode_entry(stream, entries[0])[0].erased:
                 unerased.add(offset)
     return unerased
 
 
-def _chunks(redis: Any, stream: str) -> Iterator[list[Any]]:
+def _read_batches(redis: Any, stream: str) -> Iterator[list[Any]]:
     start = b"-"
-    while entries := redis.xrange(stream, start, "+", count=_CHUNK):
+    while entries := redis.xrange(stream, start, "+", count=_BATCH_SIZE):
         yield entries
         offset, sequence = entries[-1][0].split(b"-")
         start = b"%s-%d" % (offset, int(sequence) + 1)  # exclusive ranges need Redis 6.2
 
 
-def _mark(stream: str) -> str:
+def _marker_key(stream: str) -> str:
     return f"{stream}.erasing"
 
 
-def _read(stream: str, entry: Any) -> tuple[Frame, bytes]:
+def _decode_entry(stream: str, entry: Any) -> tuple[Frame, bytes]:
     entry_id, fields = entry
     row = fields.get(b"row", b"")
     location = f"entry {entry_id.decode()} of {stream}"

@@ -39,9 +39,9 @@ from tondo.features.system.redis_server import tls_hint
 APPEND_BYTES = 256 << 20
 """The maximum total size of the rows in one append, in bytes."""
 
-_CHUNK = 1_000
-_GONE, _MOVED = -1, 0
-_APPEND = """
+_READ_BATCH_SIZE = 1_000
+_LOG_MISSING, _END_MISMATCH = -1, 0
+_APPEND_SCRIPT = """
 local known = redis.call('HMGET', KEYS[2], 'end', 'at', 'settled')
 if not known[1] then return {-1} end
 local start = tonumber(ARGV[1])
@@ -59,7 +59,7 @@ end
 redis.call('HSET', KEYS[2], 'end', string.format('%.0f', start + count), 'at', ARGV[2])
 return {1}
 """
-_SETTLE = """
+_SETTLE_SCRIPT = """
 if redis.call('EXISTS', KEYS[1]) == 0 then return nil end
 redis.call('HINCRBY', KEYS[1], 'settled', 1)
 return redis.call('HGET', KEYS[1], 'end')
@@ -70,7 +70,7 @@ _HINT = (
 )
 
 
-class _End(NamedTuple):
+class _PartitionState(NamedTuple):
     """A partition's next offset, last append timestamp and fencing counter."""
 
     offset: int
@@ -110,15 +110,15 @@ class RedisLog(EventLog):
         self._wait_ms = int(timeout_s * 400)
         with _translate_errors(name):
             self._servers = RedisServers(url, timeout_s, secret)
-            self._script = self._servers.any.register_script(_APPEND)
-            self._settling = self._servers.any.register_script(_SETTLE)
+            self._script = self._servers.any.register_script(_APPEND_SCRIPT)
+            self._settle_script = self._servers.any.register_script(_SETTLE_SCRIPT)
             self._erasure = StreamErasure(self._servers)
             if must_fsync:
                 for server in self._servers.all():
                     check_durable(server, url)
             self._create(partitions)
         self._clock = clock
-        self._ends: list[_End | None] = [None] * partitions
+        self._ends: list[_PartitionState | None] = [None] * partitions
         self._appending = [threading.Lock() for _ in range(partitions)]
 
     @property
@@ -143,7 +143,7 @@ class RedisLog(EventLog):
         events: list[Event] = []
         with _translate_errors(self._name):
             while len(events) < limit:
-                count = min(_CHUNK, limit - len(events))
+                count = min(_READ_BATCH_SIZE, limit - len(events))
                 chunk = self._chunk(partition, offset + len(events), count)
                 events += chunk
                 if len(chunk) < count:
@@ -172,16 +172,16 @@ class RedisLog(EventLog):
     def end(self, partition: int) -> int:
         check_partition(partition, self.partitions)
         with _translate_errors(self._name):
-            return self._known_end(partition).offset
+            return self._fetch_end(partition).offset
 
     def offset_at(self, partition: int, appended_at: int) -> int:
         check_partition(partition, self.partitions)
         with _translate_errors(self._name):
-            end = self._known_end(partition)
+            end = self._fetch_end(partition)
             first = self._first(partition)
             if not first or appended_at > end.before:
                 return end.offset
-            retained = range(_offset(first[0]), end.offset)
+            retained = range(_entry_offset(first[0]), end.offset)
             return retained.start + bisect_left(
                 retained,
                 appended_at,
@@ -193,7 +193,7 @@ class RedisLog(EventLog):
         self._servers.close()
 
     def _append(self, partition: int, rows: Sequence[PackedRow]) -> int:
-        end = self._ends[partition] or self._known_end(partition)
+        end = self._ends[partition] or self._fetch_end(partition)
         append_id = new_append_id()
         while True:
             self._ends[partition] = None  # unknown until the reply arrives
@@ -201,24 +201,24 @@ class RedisLog(EventLog):
             status, *state = self._added(
                 partition, end, now, encode_frames(rows, end.offset, now, append_id)
             )
-            if status == _GONE:
+            if status == _LOG_MISSING:
                 raise self._gone()
-            if status != _MOVED:
-                self._ends[partition] = _End(end.offset + len(rows), now, end.settled)
+            if status != _END_MISMATCH:
+                self._ends[partition] = _PartitionState(end.offset + len(rows), now, end.settled)
                 return end.offset + len(rows)
-            end = _End(*map(int, state))
+            end = _PartitionState(*map(int, state))
 
     def _settle(self, partition: int) -> int:
         """Fences off any in-flight appends and returns the end offset."""
         self._ends[partition] = None
         keys = [self._state(partition)]
-        end = self._at(partition, lambda redis: self._settling(keys=keys, client=redis))
+        end = self._at(partition, lambda redis: self._settle_script(keys=keys, client=redis))
         if end is None:
             raise self._gone()
         return int(end)
 
     def _added(
-        self, partition: int, end: _End, now: int, entries: Sequence[tuple[bytes, bytes]]
+        self, partition: int, end: _PartitionState, now: int, entries: Sequence[tuple[bytes, bytes]]
     ) -> list[Any]:
         """Runs the append script on the partition's server and returns its reply."""
         keys = [self._stream(partition), self._state(partition)]
@@ -251,7 +251,7 @@ class RedisLog(EventLog):
         entries, end = self._at(partition, fetch)
         if end is None:
             raise self._gone()
-        if offset < (_offset(entries[0]) if entries else int(end)):
+        if offset < (_entry_offset(entries[0]) if entries else int(end)):
             raise self._missing_offset_error(partition, offset, int(end))
         return [self._event(partition, offset + n, entry) for n, entry in enumerate(entries)]
 
@@ -259,7 +259,7 @@ class RedisLog(EventLog):
         self, partition: int, offset: int, end: int
     ) -> NotFound | DamagedData:
         first = self._first(partition)
-        first_offset = _offset(first[0]) if first else end
+        first_offset = _entry_offset(first[0]) if first else end
         if offset < first_offset:
             return expired_offset_error(offset, first_offset)
         return missing_event_error(offset, "stream", self._stream(partition))
@@ -273,12 +273,12 @@ class RedisLog(EventLog):
             raise missing_event_error(offset, "stream", self._stream(partition))
         return decode_event(frame, row)
 
-    def _known_end(self, partition: int) -> _End:
+    def _fetch_end(self, partition: int) -> _PartitionState:
         state = self._state(partition)
         fields = self._at(partition, lambda redis: redis.hmget(state, ["end", "at", "settled"]))
         if None in fields:
             raise self._gone()
-        return _End(*(int(number) for number in fields if number is not None))
+        return _PartitionState(*(int(number) for number in fields if number is not None))
 
     def _create(self, partitions: int) -> None:
         """Creates the log if it does not exist, writing the partition count last."""
@@ -360,6 +360,6 @@ def _check_size(rows: Sequence[PackedRow]) -> None:
         )
 
 
-def _offset(entry: Any) -> int:
+def _entry_offset(entry: Any) -> int:
     """Extracts the log offset from a stream entry's id."""
     return int(bytes(entry[0]).partition(b"-")[0])

@@ -33,9 +33,9 @@ _RETRYABLE_ERRORS = (
     exceptions.TimeoutError,  # a crashed host does not close its connections
     exceptions.TryAgainError,
 )
-_PAUSE_S = 0.05
+_RETRY_DELAY_S = 0.05
 _log = logging.getLogger("tondo.redis")
-_REQUIRED = {"appendonly": "yes", "appendfsync": "always"}
+_REQUIRED_CONFIG = {"appendonly": "yes", "appendfsync": "always"}
 _POLICY = "maxmemory-policy"
 
 
@@ -82,7 +82,7 @@ class RedisServers:
                     raise
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
                 self._cluster.exists(key)  # a single command makes the client look for the key
-            threading.Event().wait(_PAUSE_S)
+            threading.Event().wait(_RETRY_DELAY_S)
 
     def all(self) -> list[Any]:
         """Returns a client for every primary server."""
@@ -108,9 +108,11 @@ def check_durable(server: Any, url: str) -> None:
     Managed servers often hide their configuration. Settings that cannot be verified are logged
     once, with their required values.
     """
-    settings = _configuration(server)
+    settings = _fetch_config(server)
     missing_settings = [
-        f"{name} {value}" for name, value in _REQUIRED.items() if settings.get(name, value) != value
+        f"{name} {value}"
+        for name, value in _REQUIRED_CONFIG.items()
+        if settings.get(name, value) != value
     ]
     if settings.get(_POLICY, "").startswith("allkeys"):
         missing_settings.append(f"{_POLICY} noeviction")
@@ -120,17 +122,17 @@ def check_durable(server: Any, url: str) -> None:
             "Apply these settings, or set stream.redis_must_fsync to false to accept the risk.",
         )
     unverified_settings = [
-        f"{name} {value}" for name, value in _REQUIRED.items() if name not in settings
+        f"{name} {value}" for name, value in _REQUIRED_CONFIG.items() if name not in settings
     ]
     if unverified_settings:
         _warn_unverified(url.rpartition("@")[2], ", ".join(unverified_settings))
 
 
-def _configuration(server: Any) -> dict[str, str]:
+def _fetch_config(server: Any) -> dict[str, str]:
     """Returns the durability settings that the server exposes."""
     try:
         # Redis 6 takes only one name at a time.
-        replies = [server.config_get(name) for name in (*_REQUIRED, _POLICY)]
+        replies = [server.config_get(name) for name in (*_REQUIRED_CONFIG, _POLICY)]
         return {name: value for reply in replies for name, value in reply.items()}
     except exceptions.ResponseError as error:
         if not (is_unknown_command(error) or isinstance(error, exceptions.NoPermissionError)):

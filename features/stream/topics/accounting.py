@@ -22,7 +22,7 @@ Row = dict[str, Any]
 
 
 @dataclass(slots=True)
-class Batch:
+class FeedBatch:
     """Rows to store, their message times, and the error that stopped the batch, if any."""
 
     rows: list[Row] = field(default_factory=list)
@@ -30,7 +30,7 @@ class Batch:
     stop: Stopped | None = None
 
 
-class Accounting:
+class MessageAccounting:
     """Converts a feed's messages to rows and updates its counts and cursors."""
 
     def __init__(self, conversion: MessageConverter, history: TopicHistory) -> None:
@@ -52,9 +52,9 @@ class Accounting:
             self._reject(rows)
         return rows_by_message
 
-    def take(self, messages: Sequence[Message], progress: FeedProgress) -> Batch:
+    def take(self, messages: Sequence[Message], progress: FeedProgress) -> FeedBatch:
         """Converts messages to a batch and advances ``progress``, up to any blocking message."""
-        batch, counts, last_messages = Batch(), progress.counts, dict[int, Message]()
+        batch, counts, last_messages = FeedBatch(), progress.counts, dict[int, Message]()
         rows_by_message = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
         stored_letters = {

@@ -30,7 +30,7 @@ _CUSTOM_TYPE = "tondo"
 """A private logical type name, so that other fastavro callers in this process are unaffected."""
 
 
-def _label(value: Any, schema: Any, _: Any) -> Any:
+def _wrap_logical_type(value: Any, schema: Any, _: Any) -> Any:
     return _LABELS[schema[_CUSTOM_TYPE]](value)
 
 
@@ -46,7 +46,7 @@ def _from_bytes(data: bytes, schema: Any, _: Any) -> Any:
 
 
 read.LOGICAL_READERS.update(
-    {f"{kind}-{_CUSTOM_TYPE}": _label for kind in ("int", "long", "string")}
+    {f"{kind}-{_CUSTOM_TYPE}": _wrap_logical_type for kind in ("int", "long", "string")}
 )
 read.LOGICAL_READERS.update({f"{kind}-{_CUSTOM_TYPE}": _from_bytes for kind in ("bytes", "fixed")})
 
@@ -63,7 +63,7 @@ def avro_parser(text: str, references: Iterable[str]) -> Parse:
         schema = {"type": "record", "name": "_Value", "fields": [{"name": "value", "type": schema}]}
     parsed_schema, encoding = (
         parse_schema(schema, named_schemas),
-        Encoding(defaults=_defaults(schema)),
+        Encoding(defaults=_column_defaults(schema)),
     )
 
     def parse(payload: bytes) -> Decoded:
@@ -96,12 +96,14 @@ def _with_labels(schema: Any) -> Any:
     return schema | {key: _with_labels(schema[key]) for key in nested}
 
 
-def _defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
+def _column_defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the table's column defaults if this is a change event schema."""
-    before = next((_type(field) for field in envelope["fields"] if field["name"] == "before"), {})
+    before = next(
+        (_complex_type(field) for field in envelope["fields"] if field["name"] == "before"), {}
+    )
     defaults = {}
     for field in before.get("fields", ()):
-        default, kind = field.get("default"), _type(field)
+        default, kind = field.get("default"), _complex_type(field)
         if isinstance(default, str) and kind.get("type") == "bytes":
             default = default.encode("latin-1", "replace")
             if kind.get(_CUSTOM_TYPE) == "decimal":
@@ -110,6 +112,6 @@ def _defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
     return defaults
 
 
-def _type(field: Mapping[str, Any]) -> dict[str, Any]:
+def _complex_type(field: Mapping[str, Any]) -> dict[str, Any]:
     branches = field["type"] if isinstance(field["type"], list) else [field["type"]]
     return next((branch for branch in branches if isinstance(branch, dict)), {})

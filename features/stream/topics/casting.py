@@ -25,7 +25,7 @@ _OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|
 """Matches CLI options in file hints, which are rewritten as source arguments for topics."""
 
 
-def by_group(
+def convert_by_group(
     keys: Sequence[Key], values: list[Any], convert: Callable[[Key, list[Any]], list[Any]]
 ) -> list[Any]:
     """Groups values by key, converts each group, and returns results in the original order."""
@@ -51,12 +51,12 @@ def cast_values(
         return as_list(array.cast(pa.int64()) if dtype == "time" else array)
     except Exception as error:  # a bad value must never block a partition
         if len(values) == 1:
-            return [_refusal(column, error)]
+            return [_to_invalid_value(column, error)]
     halves = values[: len(values) // 2], values[len(values) // 2 :]
     return [result for half in halves for result in cast_values(column, half, dtype, arrow)]
 
 
-def _refusal(column: Column, error: Exception) -> InvalidValue:
+def _to_invalid_value(column: Column, error: Exception) -> InvalidValue:
     if not isinstance(error, BadInput):
         return InvalidValue(str(error))
     message = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")

@@ -13,13 +13,13 @@ from tondo.features.stream.topics.logical import Composite, InvalidValue, Micros
 from tondo.features.stream.topics.mongodb_updates import apply_update
 
 Row = dict[str, Any]
-FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
+REPLICA_IDENTITY_HINT = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
 SNAPSHOT = "__snapshot"
 """The key that tags a snapshot row with its stage (such as "first") and its table."""
-_ORIGIN = ("snapshot", "name", "db", "schema", "table", "collection")
+_ORIGIN_FIELDS = ("snapshot", "name", "db", "schema", "table", "collection")
 _ENVELOPE = frozenset({"before", "after", "op"})
-_TIMES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
-_METADATA = ("source", "op", "transaction", *_TIMES)
+_TIMESTAMP_TYPES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
+_METADATA = ("source", "op", "transaction", *_TIMESTAMP_TYPES)
 _BEFORE_HINTS = {
     "mongodb": "Set capture.mode=change_streams_update_full_with_pre_image, and enable "
     "changeStreamPreAndPostImages for the collection.",
@@ -44,7 +44,7 @@ class ChangeUnpacker:
     """
 
     def __init__(self, source: Source) -> None:
-        self._flag, self._event_time = source.before_image, source.event_time
+        self._before_image_column, self._event_time = source.before_image, source.event_time
         self._columns = {name.partition(".")[0] for name in source.given_columns}
         self._metadata = [name for name in _METADATA if name in self._columns]
         self._nested_metadata = [
@@ -71,7 +71,7 @@ class ChangeUnpacker:
 
         ``defaults`` contains the table's column defaults. ``keys`` returns its primary key columns.
         """
-        before, after = _image(change.get("before")), _image(change.get("after"))
+        before, after = _parse_image(change.get("before")), _parse_image(change.get("after"))
         description = change.get("updateDescription")
         if before and description and any(description.values()):
             after = apply_update(before, description)
@@ -81,17 +81,25 @@ class ChangeUnpacker:
             if not isinstance((after or before or {}).get(name.partition(".")[0], {}), dict):
                 metadata[name] = value_of(metadata, name)
         if change["op"] == "r":
-            metadata[SNAPSHOT] = " ".join(str(value_of(change, f"source.{n}")) for n in _ORIGIN)
-        problem = self._missing_row(change, before, after)
-        if self._flag and before and self._is_only_key(change, before, defaults, keys):
-            problem = InvalidValue("the old row seems to have only its key", FULL_IDENTITY)
+            metadata[SNAPSHOT] = " ".join(
+                str(value_of(change, f"source.{n}")) for n in _ORIGIN_FIELDS
+            )
+        problem = self._detect_missing_row(change, before, after)
+        if (
+            self._before_image_column
+            and before
+            and self._is_only_key(change, before, defaults, keys)
+        ):
+            problem = InvalidValue("the old row seems to have only its key", REPLICA_IDENTITY_HINT)
         if problem:
             return [metadata | (row or {}) for row in (before, after)], problem
-        if self._flag is None:
+        if self._before_image_column is None:
             return ([] if after is None else [metadata | after]), None
         images = ((before, True), (after, False))
         return [
-            {**metadata, **row, self._flag: old} for row, old in images if row is not None
+            {**metadata, **row, self._before_image_column: old}
+            for row, old in images
+            if row is not None
         ], None
 
     def flat_rows(self, row: Row) -> tuple[list[Row], InvalidValue | None]:
@@ -99,22 +107,22 @@ class ChangeUnpacker:
         is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
         if row.get("__op") == "r":
             row[SNAPSHOT] = row.get("__source_snapshot")
-        if self._flag is None:
+        if self._before_image_column is None:
             return ([] if is_delete else [row]), None
-        if self._flag not in row and (is_delete or row.get("__op") == "u"):
+        if self._before_image_column not in row and (is_delete or row.get("__op") == "u"):
             hint = "Remove the ExtractNewRecordState transform."
             return [row], InvalidValue("before_image needs the whole change event", hint)
         return [row], None
 
-    def _missing_row(
+    def _detect_missing_row(
         self, change: Row, before: Row | None, after: Row | None
     ) -> InvalidValue | None:
         operation = change["op"]
         if operation == "t":
             hint = "Features still include its rows. Use DELETE instead, or reload the source."
             return InvalidValue("the table was truncated", hint)
-        if self._flag and before is None and operation in ("u", "d"):
-            hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
+        if self._before_image_column and before is None and operation in ("u", "d"):
+            hint = _BEFORE_HINTS.get(connector_of(change), REPLICA_IDENTITY_HINT)
             return InvalidValue("the change event is missing the old row", hint)
         if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
             hint = _BEFORE_HINTS["mongodb"] if connector_of(change) == "mongodb" else ""
@@ -147,7 +155,7 @@ class ChangeUnpacker:
         return populated_columns <= key and not self._columns.isdisjoint(blank_columns - key)
 
 
-def _image(row: Any) -> Row | None:
+def _parse_image(row: Any) -> Row | None:
     if isinstance(row, str):  # MongoDB's documents are text, which is empty for null in Protobuf
         row = parse_json(row.encode()) if row else None
     if row is None or isinstance(row, dict):
@@ -156,7 +164,7 @@ def _image(row: Any) -> Row | None:
 
 
 def _with_units(metadata: Row) -> Row:
-    for name, label in _TIMES.items():
+    for name, label in _TIMESTAMP_TYPES.items():
         if isinstance(metadata.get(name), int):
             metadata[name] = label(metadata[name])
     if isinstance(metadata.get("source"), dict):

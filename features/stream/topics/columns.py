@@ -20,8 +20,8 @@ from tondo.features.reading.column import Column
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import values_of
 from tondo.features.stream.topics import extended_json, logical
-from tondo.features.stream.topics.casting import by_group, cast_values
-from tondo.features.stream.topics.changes import FULL_IDENTITY, Row
+from tondo.features.stream.topics.casting import cast_values, convert_by_group
+from tondo.features.stream.topics.changes import REPLICA_IDENTITY_HINT, Row
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, scaled_decimal
 from tondo.features.stream.topics.time_columns import TimeColumn
 from tondo.features.values.dtypes import DType, element_of
@@ -38,7 +38,7 @@ _PLACEHOLDER_TEXTS = (
 )
 """Debezium's stand-in for an unchanged large value, as text, bytes, hstore and UUID."""
 _UNAVAILABLE = InvalidValue(
-    "Debezium sent a placeholder for an unchanged large value", FULL_IDENTITY
+    "Debezium sent a placeholder for an unchanged large value", REPLICA_IDENTITY_HINT
 )
 _BASE64 = re.compile(r"(?!Infinity$)(?:[A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2}")
 _UUID = re.compile(r"(?:urn:uuid:|\{)?(?:[0-9a-fA-F]-?){32}\}?")
@@ -75,7 +75,7 @@ class ColumnReader:
         return self._read(self._dtype, values)
 
     def _read(self, dtype: DType, values: list[Any]) -> list[Any]:
-        return by_group(list(map(type, values)), values, partial(self._read_kind, dtype))
+        return convert_by_group(list(map(type, values)), values, partial(self._read_kind, dtype))
 
     def _read_kind(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
         if kind is not str:
@@ -87,14 +87,14 @@ class ColumnReader:
             values = [
                 _reject_base64(v) if may_be_base64 or str(v)[-1:] == "=" else v for v in values
             ]
-        return by_group(list(map(type, values)), values, partial(self._convert, dtype))
+        return convert_by_group(list(map(type, values)), values, partial(self._convert, dtype))
 
     def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
-        if kind in (NoneType, InvalidValue) or _are_typed(dtype, kind, values):
+        if kind in (NoneType, InvalidValue) or _match_dtype(dtype, kind, values):
             return values
         if "<" in dtype:
             return self._read_nested(dtype, values)
-        if simplify := _simplifier(dtype, kind):
+        if simplify := _find_converter(dtype, kind):
             return self._read(dtype, [_try_convert(simplify, value, dtype) for value in values])
         if dtype == "time":
             return self._times.read(kind, values)
@@ -102,7 +102,9 @@ class ColumnReader:
 
     def _read_nested(self, dtype: DType, values: list[Any]) -> list[Any]:
         is_map, element_type = dtype.startswith("map<"), element_of(dtype)
-        containers = [_try_convert(_map if is_map else _list, value, dtype) for value in values]
+        containers = [
+            _try_convert(_to_map if is_map else _to_list, value, dtype) for value in values
+        ]
         items: list[Any] = []
         for container in containers:
             if type(container) is not InvalidValue:
@@ -120,7 +122,7 @@ class ColumnReader:
         return [each if type(each) is InvalidValue else refill(each) for each in containers]
 
 
-def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
+def _match_dtype(dtype: DType, kind: type, values: list[Any]) -> bool:
     """Returns whether the values already match ``dtype``, so conversion can be skipped."""
     if kind is int:
         return dtype == "int" and min(values) >= -(2**63) and max(values) < 2**63
@@ -145,9 +147,9 @@ def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any
         return InvalidValue(f"{value!r} is not {dtype}", "Fix the source's schema or the producer.")
 
 
-def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
+def _find_converter(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
     """Returns a function that converts ``kind`` one step toward ``dtype``, or None."""
-    if simplify := _FOR_TYPE.get((kind, dtype)) or _FOR_ANY_TYPE.get(kind):
+    if simplify := _CONVERTERS_BY_TARGET.get((kind, dtype)) or _DEFAULT_CONVERTERS.get(kind):
         return simplify
     if dtype == "time":
         return None
@@ -160,21 +162,21 @@ def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
     return int if issubclass(kind, logical.Ticks | logical.Span) else None
 
 
-def _list(value: Any) -> Any:
+def _to_list(value: Any) -> Any:
     if not isinstance(value, list):
         raise TypeError(value)
     return _UNAVAILABLE if value == _PLACEHOLDER_NUMBERS else value
 
 
-def _map(value: Any) -> dict[str, Any]:
+def _to_map(value: Any) -> dict[str, Any]:
     if isinstance(value, list):  # Kafka Connect writes some maps as lists of entries
-        value = dict((e["key"], e["value"]) if isinstance(e, dict) else _list(e) for e in value)
+        value = dict((e["key"], e["value"]) if isinstance(e, dict) else _to_list(e) for e in value)
     if not isinstance(value, dict):
         raise TypeError(value)
     return {str(key).encode().decode(): item for key, item in value.items()}  # no lone surrogates
 
 
-def _record(value: Row) -> Any:
+def _unwrap_record(value: Row) -> Any:
     if value.keys() != {"scale", "value"}:
         return extended_json.unwrap(value)
     if isinstance(value["value"], bytes):  # Debezium's NUMERIC without a declared scale
@@ -194,27 +196,27 @@ def _exact_int(number: float) -> int | None:
     return None if isnan(number) else _decimal_to_int(Decimal(number))
 
 
-def _iso_text(ticks: logical.Ticks) -> str:
+def _to_iso_string(ticks: logical.Ticks) -> str:
     seconds, nanos = divmod(ticks * ticks.nanos, 10**9)
     timestamp = datetime(1970, 1, 1) + timedelta(seconds=seconds)  # noqa: DTZ001  the Z follows
     fraction = f".{nanos:09}".removesuffix("000").removesuffix("000") if nanos else ""
     return f"{timestamp.isoformat()}{fraction}Z"
 
 
-_FOR_TYPE: Mapping[tuple[type, DType], Callable[[Any], Any]] = {
+_CONVERTERS_BY_TARGET: Mapping[tuple[type, DType], Callable[[Any], Any]] = {
     (bytes, "str"): lambda data: b64encode(data).decode(),
     (int, "bool"): {0: False, 1: True}.__getitem__,  # MySQL's BOOLEAN
     (float, "int"): _exact_int,
     (Decimal, "float"): float,
     (Decimal, "int"): _decimal_to_int,
-    (logical.Days, "str"): _iso_text,
+    (logical.Days, "str"): _to_iso_string,
     (logical.SecondsText, "float"): lambda text: float(text.removesuffix("s")),
     (logical.Long, "float"): float,
     (logical.Long, "str"): str,
-    (logical.ProtobufTimestamp, "str"): _iso_text,
+    (logical.ProtobufTimestamp, "str"): _to_iso_string,
 }
-_FOR_ANY_TYPE: Mapping[type, Callable[[Any], Any]] = {
-    dict: _record,
+_DEFAULT_CONVERTERS: Mapping[type, Callable[[Any], Any]] = {
+    dict: _unwrap_record,
     time: str,
     Decimal: str,
     UUID: str,

@@ -49,8 +49,8 @@ def parse_message(text: bytes) -> Decoded:
         return value, _SCHEMALESS
     if not isinstance(value["schema"], dict) or value["schema"].get("type") != "struct":
         return value["payload"], _SCHEMALESS
-    label, encoding = _plan(orjson.dumps(value["schema"]))
-    return _apply(label, value["payload"]), encoding
+    label, encoding = _compile_cached(orjson.dumps(value["schema"]))
+    return _apply_label(label, value["payload"]), encoding
 
 
 def json_schema_parser(schema: str) -> Parse:
@@ -58,8 +58,8 @@ def json_schema_parser(schema: str) -> Parse:
     if not any(f'"{name}"' in schema for name in ("connect.index", _DECIMAL, *LABELS)):
         return parse_message
     root = orjson.loads(schema)
-    label, encoding = _plan(orjson.dumps(_from_json_schema(root, root)))
-    return lambda text: (_apply(label, parse_json(text)), encoding)
+    label, encoding = _compile_cached(orjson.dumps(_from_json_schema(root, root)))
+    return lambda text: (_apply_label(label, parse_json(text)), encoding)
 
 
 def _from_json_schema(root: Any, schema: Any, followed: tuple[str, ...] = ()) -> _Schema:
@@ -87,10 +87,12 @@ def _from_json_schema(root: Any, schema: Any, followed: tuple[str, ...] = ()) ->
 
 
 @lru_cache(maxsize=256)
-def _plan(text: bytes) -> tuple[_Label | None, Encoding]:
+def _compile_cached(text: bytes) -> tuple[_Label | None, Encoding]:
     schema = orjson.loads(text)
     columns = _fields(_fields(schema).get("before", {}))
-    defaults = {name: _apply(_compile(part), part.get("default")) for name, part in columns.items()}
+    defaults = {
+        name: _apply_label(_compile(part), part.get("default")) for name, part in columns.items()
+    }
     return _compile(schema), Encoding(defaults=defaults)
 
 
@@ -103,13 +105,15 @@ def _compile(schema: _Schema) -> _Label | None:
     if label := LABELS.get(schema.get("name", "")):
         return partial(_add_label, label)
     if schema.get("name") == _DECIMAL:
-        return partial(_decimal, (schema.get("parameters") or {}).get("scale"))
+        return partial(_decode_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
         return partial(b64decode, validate=True)
     if schema.get("items") and (item := _compile(schema["items"])):
-        return lambda values: [_apply(item, value) for value in values]
+        return lambda values: [_apply_label(item, value) for value in values]
     if schema.get("values") and (entry := _compile(schema["values"])):
-        return lambda values: {key: _apply(entry, value) for key, value in dict(values).items()}
+        return lambda values: {
+            key: _apply_label(entry, value) for key, value in dict(values).items()
+        }
     labels = {name: inner for name, part in _fields(schema).items() if (inner := _compile(part))}
     return partial(_label_record, labels) if labels else None
 
@@ -120,7 +124,7 @@ def _add_label(label: type, value: Any) -> Any:
     return label(value) if is_number or issubclass(label, type(value)) else value
 
 
-def _apply(label: _Label | None, value: Any) -> Any:
+def _apply_label(label: _Label | None, value: Any) -> Any:
     try:
         return value if label is None or value is None else label(value)
     except (ArithmeticError, TypeError, ValueError):
@@ -130,11 +134,11 @@ def _apply(label: _Label | None, value: Any) -> Any:
 def _label_record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
     for name, label in labels.items():
         if name in record:
-            record[name] = _apply(label, record[name])
+            record[name] = _apply_label(label, record[name])
     return record
 
 
-def _decimal(scale: Any, value: Any) -> Decimal | float:
+def _decode_decimal(scale: Any, value: Any) -> Decimal | float:
     if isinstance(value, str) and value:
         return scaled_decimal(b64decode(value, validate=True), int(scale))
     return value if isinstance(value, float) else Decimal(value)  # decimal.format=NUMERIC

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.stream.screen import PROBLEM, truncate_reason
-from tondo.features.stream.topics.casting import by_group
+from tondo.features.stream.topics.casting import convert_by_group
 from tondo.features.stream.topics.changes import SNAPSHOT, ChangeUnpacker, Row, connector_of
 from tondo.features.stream.topics.columns import ColumnReader
 from tondo.features.stream.topics.decoding import Decode, Headers
@@ -74,9 +74,9 @@ class MessageConverter:
                 rows.append(self._with_metadata(row, message) if self._reads_metadata else row)
                 tables.append(table)
             ends.append(len(rows))
-        rows = by_group(tables, rows, self._convert_records)
+        rows = convert_by_group(tables, rows, self._convert_records)
         for index, problem in problems.items():
-            rows[index][PROBLEM] = _reason(problem.what, problem.hint)
+            rows[index][PROBLEM] = _format_reason(problem.what, problem.hint)
         results = [rows[start:end] for start, end in zip([0, *ends], ends, strict=False)]
         return (
             list(map(_merge_invalid_rows, results))
@@ -142,7 +142,7 @@ class MessageConverter:
         for name, values in zip(self._fields, columns, strict=True):
             kinds = set(map(type, values))
             if InvalidValue in kinds:
-                _mark_refused(rows, name)
+                _mark_invalid(rows, name)
             if NoneType in kinds:
                 for row, record in zip(rows, records, strict=True):
                     if not _has_field(record, name):
@@ -152,7 +152,7 @@ class MessageConverter:
             if SNAPSHOT in record:
                 row[SNAPSHOT] = str(record[SNAPSHOT])
             if row.get(event_time) is None:
-                row.setdefault(PROBLEM, _reason(f"no {event_time}", _NO_TIME_HINT))
+                row.setdefault(PROBLEM, _format_reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
 
 
@@ -165,11 +165,11 @@ def _has_field(record: Row, name: str) -> bool:
     return _has_field(inner, rest) if isinstance(inner, dict) else top in record and inner is None
 
 
-def _mark_refused(rows: list[Row], name: str) -> None:
+def _mark_invalid(rows: list[Row], name: str) -> None:
     for row in rows:
         if type(value := row[name]) is InvalidValue:
             row[name] = None
-            row.setdefault(PROBLEM, _reason(f"column {name!r}: {value.what}", value.hint))
+            row.setdefault(PROBLEM, _format_reason(f"column {name!r}: {value.what}", value.hint))
 
 
 def _merge_invalid_rows(rows: list[Row]) -> list[Row]:
@@ -181,6 +181,6 @@ def _merge_invalid_rows(rows: list[Row]) -> list[Row]:
     return rows
 
 
-def _reason(what: str, hint: str) -> str:
+def _format_reason(what: str, hint: str) -> str:
     what = truncate_reason(what).encode(errors="replace").decode()
     return f"{what}. {hint}" if hint else what

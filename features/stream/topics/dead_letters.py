@@ -16,8 +16,8 @@ from tondo.features.stream.message_letters import pack, unpack
 from tondo.features.stream.topics.conversion import Message
 from tondo.features.stream.topics.place import parse_topic_url
 
-_PAGE = 2_000
-_LAST_TIME = 253_402_300_799_999_999
+_PAGE_SIZE = 2_000
+_MAX_TIMESTAMP = 253_402_300_799_999_999
 
 
 class DeadLetters:
@@ -35,7 +35,7 @@ class DeadLetters:
             columns.TOPIC: self._topic,
             columns.TOPIC_PARTITION: message.partition,
             columns.TOPIC_OFFSET: message.offset,
-            columns.TIME: message.time if 0 <= message.time <= _LAST_TIME else None,
+            columns.TIME: message.time if 0 <= message.time <= _MAX_TIMESTAMP else None,
             columns.KEY: pack(message.key),
             columns.VALUE: pack(message.value or b""),
             columns.HEADERS: pack(orjson.dumps(headers)),
@@ -54,10 +54,10 @@ class DeadLetters:
         numbers = sorted(
             n for n in stored_numbers if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1
         )
-        for start in range(0, len(numbers), _PAGE):
-            page = numbers[start : start + _PAGE]
+        for start in range(0, len(numbers), _PAGE_SIZE):
+            page = numbers[start : start + _PAGE_SIZE]
             upper_bound = Condition(columns.NUMBER, "<=", page[-1])
-            messages = _messages(self._scan(columns.COLUMNS.names, page[0], upper_bound))
+            messages = _decode_messages(self._scan(columns.COLUMNS.names, page[0], upper_bound))
             yield {number: messages[number] for number in page if number in messages}
 
     def _scan(self, names: Sequence[str], first: int, *conditions: Condition) -> pa.Table:
@@ -74,8 +74,8 @@ def mark_replayed(replayed: str, numbers: Iterable[int]) -> str:
     return pack(bytes(bits))
 
 
-def _messages(letters: pa.Table) -> dict[int, Message]:
-    times = letters[columns.TIME].cast(pa.int64()).fill_null(_LAST_TIME + 1).to_pylist()
+def _decode_messages(letters: pa.Table) -> dict[int, Message]:
+    times = letters[columns.TIME].cast(pa.int64()).fill_null(_MAX_TIMESTAMP + 1).to_pylist()
     return {
         row[columns.NUMBER]: Message(
             row[columns.TOPIC_PARTITION],

@@ -14,8 +14,8 @@ from tondo.features.system.extras import module_install_hint
 __all__ = ["Decode", "Headers", "Registry", "decoder"]
 
 Headers = Sequence[tuple[str, bytes | None]]
-_BY_NUMBER, _BY_GUID = b"\0", b"\1"
-_PREFIX_SIZES = {_BY_NUMBER: 5, _BY_GUID: 17}
+_ID_MAGIC_BYTE, _GUID_MAGIC_BYTE = b"\0", b"\1"
+_PREFIX_SIZES = {_ID_MAGIC_BYTE: 5, _GUID_MAGIC_BYTE: 17}
 
 
 class Decode:
@@ -68,7 +68,7 @@ def decoder(registry: Registry | None) -> Decode:
 def _schema_id(prefix: bytes) -> int | UUID:
     if len(prefix) < _PREFIX_SIZES[prefix[:1]]:
         raise BadInput("the payload is not JSON and is too short to have a schema id")
-    if prefix[:1] == _BY_GUID:
+    if prefix[:1] == _GUID_MAGIC_BYTE:
         return UUID(bytes=prefix[1:])
     if (number := int.from_bytes(prefix[1:], "big", signed=True)) < 0:
         raise BadInput("the payload is not JSON and has no valid schema id")

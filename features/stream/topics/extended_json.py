@@ -19,18 +19,18 @@ def unwrap(value: Mapping[str, Any]) -> Any:
     Raises an error such as KeyError or ValueError if the object is not a supported wrapper.
     """
     if "$binary" in value:
-        return _binary(value)
+        return _parse_binary(value)
     ((name, inner),) = value.items()
     return _READERS[name](inner)
 
 
-def _date(value: Any) -> Any:
+def _parse_date(value: Any) -> Any:
     if isinstance(value, dict):
         value = unwrap(value)
     return Millis(value) if type(value) is int else value
 
 
-def _binary(value: Mapping[str, Any]) -> bytes | UUID:
+def _parse_binary(value: Mapping[str, Any]) -> bytes | UUID:
     inner = value["$binary"]
     is_legacy = isinstance(inner, str)
     data = b64decode(inner if is_legacy else inner["base64"], validate=True)
@@ -39,7 +39,7 @@ def _binary(value: Mapping[str, Any]) -> bytes | UUID:
 
 
 _READERS: Mapping[str, Callable[[Any], Any]] = {
-    "$date": _date,
+    "$date": _parse_date,
     "$numberDecimal": Decimal,
     "$numberDouble": float,
     "$numberInt": lambda digits: int(str(digits)),

@@ -19,7 +19,7 @@ from tondo.features.errors import Conflict, Unavailable
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import POSITIONS, PROBLEM
 from tondo.features.stream.topics import offsets
-from tondo.features.stream.topics.accounting import MOST_MISFITS, Accounting, Batch
+from tondo.features.stream.topics.accounting import MOST_MISFITS, FeedBatch, MessageAccounting
 from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.dead_letters import mark_replayed
 from tondo.features.stream.topics.history import TopicHistory
@@ -27,7 +27,7 @@ from tondo.features.stream.topics.missing_fields import missing_alert, missing_c
 from tondo.features.stream.topics.progress import FeedProgress
 
 _BATCH_SIZE, _HISTORY_BATCH_SIZE = 2_000, 100_000
-_WAIT_S, _CHECK_INTERVAL_S = 0.5, 10.0
+_POLL_TIMEOUT_S, _CHECK_INTERVAL_S = 0.5, 10.0
 """How long to wait for messages, and how often to check an idle topic for changes."""
 _MAX_REASONS = 5
 
@@ -66,7 +66,7 @@ class TopicFeed:
         self._log: Any = log
         self._partition, self._source = partition, history.source
         self._reader, self._conversion, self._history = reader, conversion, history
-        self._accounting = Accounting(conversion, history)
+        self._accounting = MessageAccounting(conversion, history)
         self._progress, self._log_end = FeedProgress(), 0
         self._waiting: list[Message] = []
         self._topic_info, self._checked_at = ("", 0), 0.0
@@ -91,11 +91,13 @@ class TopicFeed:
                 self._connect()
             if (first := self._progress.replay_from) is not None:
                 if self._progress.has_history:
-                    time.sleep(_WAIT_S)  # the worker stores the dead letters, then calls replay
+                    time.sleep(
+                        _POLL_TIMEOUT_S
+                    )  # the worker stores the dead letters, then calls replay
                 else:
                     self._replay_from(first)
                 return 0
-            messages = self._reader.read(_BATCH_SIZE, _WAIT_S)
+            messages = self._reader.read(_BATCH_SIZE, _POLL_TIMEOUT_S)
             if self._has_changed(is_idle=not messages):  # they may be from another topic
                 self._connect()
                 return 0
@@ -143,7 +145,7 @@ class TopicFeed:
         topic = self._topic_info[0]
         if not start:
             offsets.require_continuity(self._source, progress, topic)
-        actions = offsets.move(self._source, progress, topic, ends, start)
+        actions = offsets.reset_offsets(self._source, progress, topic, ends, start)
         for partition, cursor in progress.cursors.items():
             if cursor.misfits >= MOST_MISFITS and not start:
                 cursor.misfits, cursor.tolerated_until = 0, ends[partition][1]
@@ -239,7 +241,7 @@ class TopicFeed:
 
     def _replay(self, page: Mapping[int, Message]) -> list[str]:
         """Copies the messages that are now valid, and returns the remaining failure reasons."""
-        progress, batch, numbers, reasons = deepcopy(self._progress), Batch(), [], []
+        progress, batch, numbers, reasons = deepcopy(self._progress), FeedBatch(), [], []
         converted = self._accounting.convert([*page.values()], is_history=not progress.has_history)
         for number, rows in zip(page, converted, strict=True):
             if rows and PROBLEM in rows[0]:
@@ -257,10 +259,10 @@ class TopicFeed:
             self._save(progress, batch)
         return reasons
 
-    def _save(self, progress: FeedProgress, batch: Batch | None = None) -> None:
+    def _save(self, progress: FeedProgress, batch: FeedBatch | None = None) -> None:
         if progress == self._progress:
             return
-        batch = batch or Batch()
+        batch = batch or FeedBatch()
         if not self._progress.has_history:
             self._history.add(batch.rows, batch.times, progress)
         elif self._log.end(self._partition) == self._log_end:
@@ -293,7 +295,7 @@ class TopicFeed:
         self._reader.go_to(starts)
         self._waiting, self._started_at, self._is_connected = [], progress.positions, True
 
-    def _inspect(self) -> tuple[FeedProgress, offsets.Ends]:
+    def _inspect(self) -> tuple[FeedProgress, offsets.OffsetRanges]:
         """Returns the stored progress, reconciled with the topic, and the topic's offset ranges."""
         self._load()
         self._topic_info, self._checked_at = self._reader.describe(), time.monotonic()
@@ -301,11 +303,11 @@ class TopicFeed:
         assigned = range(self._partition, partitions, self._log.partitions)
         ends = {partition: self._reader.ends(partition) for partition in assigned}
         progress = deepcopy(self._progress)
-        offsets.compare_copies(self._source, progress, self._history.other_copies(topic))
+        offsets.detect_other_copies(self._source, progress, self._history.other_copies(topic))
         if not progress.copied_by:
             progress.topic = progress.topic or topic
         if progress.topic == topic and not progress.copied_by:
-            offsets.compare(progress, ends)
+            offsets.reconcile_offsets(progress, ends)
             progress.partitions = partitions
         return progress, ends
 

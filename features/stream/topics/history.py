@@ -23,8 +23,8 @@ from tondo.features.stream.topics.dead_letters import DeadLetters
 from tondo.features.stream.topics.progress import FeedProgress
 from tondo.features.system.clock import Clock
 
-_PAUSE_S = 0.2
-_ANY_MARK = re.compile(rf"{re.escape(MARK_PREFIX)}(.+)\.\d+\.topic")
+_POLL_INTERVAL_S = 0.2
+_MARK_PATTERN = re.compile(rf"{re.escape(MARK_PREFIX)}(.+)\.\d+\.topic")
 
 
 class TopicHistory:
@@ -64,7 +64,7 @@ class TopicHistory:
             return {}
         marks, copies = self._lake.describe(self.source.table).summary, Counter[str]()
         for mark, text in marks.items():
-            match = _ANY_MARK.fullmatch(mark)
+            match = _MARK_PATTERN.fullmatch(mark)
             if match and match[1] != self.source.stream:
                 progress = FeedProgress.from_data(orjson.loads(text))
                 if progress.topic == topic:
@@ -117,7 +117,7 @@ def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
         if time.monotonic() > deadline:
             message = f"timed out waiting for the historical messages in {source.topic}"
             raise Unavailable(message, "Run `tondo status` to see why.")
-        time.sleep(_PAUSE_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def history_mark(source: Source, partition: int) -> str:

@@ -15,8 +15,8 @@ from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.logical import InvalidValue, Long
 
 _HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
-_AS_TEXT = ColumnReader("key", "str", Format(), None)
-_BINARY = InvalidValue(
+_STRING_READER = ColumnReader("key", "str", Format(), None)
+_UNDECODABLE_KEY = InvalidValue(
     "the key is neither UTF-8 text nor written with a known schema",
     "Check stream.registry_url, or use a field from the message value instead.",
 )
@@ -33,15 +33,15 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue
     if not (_HAS_SCHEMA.match(key) or "__key_schema_id" in dict(headers)):
         with suppress(UnicodeDecodeError):
             return key.decode()
-        return _BINARY
+        return _UNDECODABLE_KEY
     try:
         value, _ = decode.parse(key, headers, "key")
     except Unavailable:
         raise
     except Exception:  # keys may have any format
-        return _BINARY
+        return _UNDECODABLE_KEY
     fields = value if type(value) is dict else {"": value}
-    parts = {name: _part(part) for name, part in fields.items()}
+    parts = {name: _convert_key_field(part) for name, part in fields.items()}
     if errors := [part for part in parts.values() if type(part) is InvalidValue]:
         return InvalidValue(errors[0].what, "Use a field from the message value instead.")
     key_value = parts.popitem()[1] if len(parts) == 1 else parts
@@ -52,6 +52,6 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue
     )
 
 
-def _part(value: Any) -> Any:
+def _convert_key_field(value: Any) -> Any:
     """Returns a number unchanged, and converts any other value to a string."""
-    return value if type(value) in (int, Long, float, bool) else _AS_TEXT([{"key": value}])[0]
+    return value if type(value) in (int, Long, float, bool) else _STRING_READER([{"key": value}])[0]

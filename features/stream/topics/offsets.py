@@ -12,7 +12,7 @@ from tondo.features.stream.topics.conversion import Message
 from tondo.features.stream.topics.progress import Cursor, FeedProgress
 
 EARLIEST, LATEST = "earliest", "latest"
-Ends = Mapping[int, tuple[int, int]]
+OffsetRanges = Mapping[int, tuple[int, int]]
 """The [start, end) offset range of each partition."""
 
 
@@ -25,7 +25,7 @@ def signature(message: Message) -> list[int]:
     return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
 
 
-def compare(progress: FeedProgress, ends: Ends) -> None:
+def reconcile_offsets(progress: FeedProgress, ends: OffsetRanges) -> None:
     """Reconciles ``progress`` with the topic, recording new partitions, gaps and rewinds."""
     for partition, (first, end) in ends.items():
         is_added = 0 < progress.partitions <= partition
@@ -43,7 +43,7 @@ def compare(progress: FeedProgress, ends: Ends) -> None:
             _skip_to(first, cursor, progress)
 
 
-def compare_copies(source: Source, progress: FeedProgress, copies: dict[str, int]) -> None:
+def detect_other_copies(source: Source, progress: FeedProgress, copies: dict[str, int]) -> None:
     """Records whether another stream has since copied this topic into the same table."""
     previous = progress.other_copies
     if previous is None:  # an earlier release did not record them
@@ -84,7 +84,9 @@ def require_continuity(source: Source, progress: FeedProgress, topic: str) -> No
         )
 
 
-def move(source: Source, progress: FeedProgress, topic: str, ends: Ends, start: str) -> list[str]:
+def reset_offsets(
+    source: Source, progress: FeedProgress, topic: str, ends: OffsetRanges, start: str
+) -> list[str]:
     """Resets invalid positions to ``start`` and returns a description of each change.
 
     Raises BadInput if ``start`` is out of range or would miscount messages.
@@ -123,7 +125,9 @@ def move(source: Source, progress: FeedProgress, topic: str, ends: Ends, start: 
     return moves or (["switched to the new topic"] if is_new else [])
 
 
-def _switch_topic(progress: FeedProgress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
+def _switch_topic(
+    progress: FeedProgress, topic: str, ends: OffsetRanges, *, is_all_new: bool
+) -> None:
     """Resets the progress to the start of a new topic, and records any lost messages."""
     lost_count = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
     if lost_count and progress.topic != topic:
@@ -133,7 +137,7 @@ def _switch_topic(progress: FeedProgress, topic: str, ends: Ends, *, is_all_new:
         )
     progress.topic, progress.copied_by = topic, ""
     progress.cursors = {p: Cursor(0 if is_all_new else first) for p, (first, _) in ends.items()}
-    compare(progress, ends)
+    reconcile_offsets(progress, ends)
 
 
 def parse_offsets(start: str) -> dict[int, int]:

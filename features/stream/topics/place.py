@@ -18,7 +18,7 @@ class TopicAddress(NamedTuple):
     topic: str
 
 
-def addresses(url: str) -> set[str]:
+def broker_urls(url: str) -> set[str]:
     """Returns one URL for each of the topic's brokers."""
     servers, topic = parse_topic_url("", url)
     return {f"{SCHEME}{server}/{topic}" for server in servers.split(",")}

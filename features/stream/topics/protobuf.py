@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from tondo.features.errors import BadInput
 from tondo.features.stream.topics.logical import Decoded, Encoding, Parse
-from tondo.features.stream.topics.protobuf_values import Read, message_reader
+from tondo.features.stream.topics.protobuf_values import ValueReader, message_reader
 
 _MAIN = "<message>"
 _ENCODING = Encoding("Set time.precision.mode=connect.")
@@ -25,10 +25,10 @@ _ENCODING = Encoding("Set time.precision.mode=connect.")
 def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
     """Builds a parser from base64 descriptors of a schema and its ``references``, by path."""
     pool = descriptor_pool.DescriptorPool()
-    file = _add(pool, _MAIN, {**references, _MAIN: text}, set())
+    file = _add_proto_file(pool, _MAIN, {**references, _MAIN: text}, set())
 
     @cache
-    def resolve_type(indexes: tuple[int, ...]) -> tuple[Any, Read]:
+    def resolve_type(indexes: tuple[int, ...]) -> tuple[Any, ValueReader]:
         name = file.message_type[indexes[0]].name
         descriptor = pool.FindFileByName(_MAIN).message_types_by_name[name]
         for index in indexes[1:]:
@@ -37,7 +37,7 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
 
     def parse(payload: bytes) -> Decoded:
         try:
-            indexes, start = _indexes(payload)
+            indexes, start = _read_message_indexes(payload)
             message_class, read = resolve_type(indexes)
             return read(message_class.FromString(payload[start:])), _ENCODING
         except (DecodeError, IndexError) as error:
@@ -46,22 +46,24 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
     return parse
 
 
-def _add(pool: Any, path: str, descriptors: Mapping[str, str], visited_paths: set[str]) -> Any:
+def _add_proto_file(
+    pool: Any, path: str, descriptors: Mapping[str, str], visited_paths: set[str]
+) -> Any:
     """Adds a .proto file and its imports to the pool, and returns the file's descriptor."""
     visited_paths.add(path)
-    data = b64decode(descriptors[path]) if path in descriptors else _built_in(path)
+    data = b64decode(descriptors[path]) if path in descriptors else _load_builtin_descriptor(path)
     file = descriptor_pb2.FileDescriptorProto.FromString(data)
     file.name = path
     for dependency in file.dependency:
         if dependency not in visited_paths:
-            _add(pool, dependency, descriptors, visited_paths)
+            _add_proto_file(pool, dependency, descriptors, visited_paths)
     if file.syntax == "proto3":
         _drop_defaults(file.message_type)
     pool.AddSerializedFile(file.SerializeToString())
     return file
 
 
-def _built_in(path: str) -> Any:
+def _load_builtin_descriptor(path: str) -> Any:
     """Returns the serialized descriptor of a well-known .proto file, or raises KeyError."""
     if path.startswith("confluent/"):
         import_module("confluent_kafka.schema_registry.protobuf")
@@ -79,17 +81,17 @@ def _drop_defaults(messages: Iterable[Any]) -> None:
         _drop_defaults(message.nested_type)
 
 
-def _indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
+def _read_message_indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
     """Returns the message type's index path, outermost first, and the content's start position."""
-    count, position = _varint(payload, 0)
+    count, position = _read_varint(payload, 0)
     indexes = []
     for _ in range(count):
-        index, position = _varint(payload, position)
+        index, position = _read_varint(payload, position)
         indexes.append(index)
     return tuple(indexes) or (0,), position
 
 
-def _varint(payload: bytes, position: int) -> tuple[int, int]:
+def _read_varint(payload: bytes, position: int) -> tuple[int, int]:
     """Decodes a non-negative zigzag varint and returns (value, next position)."""
     value = 0
     for size, byte in enumerate(payload[position : position + 5]):

@@ -25,7 +25,7 @@ from tondo.features.stream.topics.logical import (
     scaled_decimal,
 )
 
-Read = Callable[[Any], Any]
+ValueReader = Callable[[Any], Any]
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  a local time
 _NULL_OR_ZERO = InvalidValue(
     "this Protobuf schema cannot tell NULL from 0, false or an empty string",
@@ -33,9 +33,9 @@ _NULL_OR_ZERO = InvalidValue(
 )
 
 
-def message_reader(descriptor: Any) -> Read:
+def message_reader(descriptor: Any) -> ValueReader:
     """Builds the converter for a message type. Unset optional fields become None."""
-    read = _message(descriptor, {})
+    read = _compile_message_reader(descriptor, {})
     fields = descriptor.fields_by_name
     is_change = all(name in fields for name in ("before", "after", "op", "source", "ts_ms"))
     # Debezium declares ts_ms as nullable, so it shows whether the converter preserves nulls.
@@ -54,7 +54,7 @@ def message_reader(descriptor: Any) -> Read:
     return read_change
 
 
-def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
+def _compile_message_reader(descriptor: Any, readers: dict[str, ValueReader]) -> ValueReader:
     name = descriptor.full_name
     if name in readers:
         return readers[name]
@@ -67,7 +67,7 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
         return lambda message: read_value(message.value)
     if name.startswith("google.protobuf."):
         return partial(_try_convert, _as_json)
-    plan: list[tuple[str, bool, Read]] = []
+    plan: list[tuple[str, bool, ValueReader]] = []
     combine = _COMPOSITES.get(name)
 
     def read(message: Any) -> Any:
@@ -88,10 +88,10 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
     return read
 
 
-def _field_reader(field: Any, readers: dict[str, Read]) -> Read:
+def _field_reader(field: Any, readers: dict[str, ValueReader]) -> ValueReader:
     if field.message_type and field.message_type.GetOptions().map_entry:
         entry = _value_reader(field.message_type.fields_by_name["value"], readers)
-        return lambda entries: {_key(key): entry(entries[key]) for key in entries}
+        return lambda entries: {_format_map_key(key): entry(entries[key]) for key in entries}
     read = _value_reader(field, readers)
     # Older versions of the library only have the label, and newer ones only is_repeated.
     is_repeated = (
@@ -100,9 +100,9 @@ def _field_reader(field: Any, readers: dict[str, Read]) -> Read:
     return (lambda values: list(map(read, values))) if is_repeated else read
 
 
-def _value_reader(field: Any, readers: dict[str, Read]) -> Read:
+def _value_reader(field: Any, readers: dict[str, ValueReader]) -> ValueReader:
     if field.message_type:
-        return _message(field.message_type, readers)
+        return _compile_message_reader(field.message_type, readers)
     if field.enum_type:
         names = {value.number: value.name for value in reversed(field.enum_type.values)}
         return lambda number: names.get(number) or Long(number)
@@ -118,11 +118,11 @@ def _shortest_float(number: float) -> float:
     return number if number.is_integer() else float(str(np.float32(number)))
 
 
-def _key(key: Any) -> str:
+def _format_map_key(key: Any) -> str:
     return key if isinstance(key, str) else str(key).lower()
 
 
-def _try_convert(convert: Read, message: Any) -> Any:
+def _try_convert(convert: ValueReader, message: Any) -> Any:
     try:
         return convert(message)
     except (ArithmeticError, KeyError, TypeError, ValueError, json_format.Error) as error:
@@ -135,16 +135,16 @@ def _as_json(message: Any) -> Any:
     )
 
 
-def _date(message: Any) -> date:
+def _to_date(message: Any) -> date:
     return date(message.year, message.month, message.day)
 
 
-def _time(message: Any) -> time:
+def _to_time(message: Any) -> time:
     return time(message.hours, message.minutes, message.seconds, message.nanos // 1_000)
 
 
-def _date_time(message: Any) -> Nanos:
-    local = datetime.combine(_date(message), _time(message))
+def _to_timestamp(message: Any) -> Nanos:
+    local = datetime.combine(_to_date(message), _to_time(message))
     offset = timedelta(seconds=message.utc_offset.seconds)
     if message.HasField("time_zone"):
         offset = ZoneInfo(message.time_zone.id).utcoffset(local) or timedelta()
@@ -152,11 +152,11 @@ def _date_time(message: Any) -> Nanos:
     return label((local - _EPOCH - offset) // timedelta(microseconds=1) * 1_000)
 
 
-_COMPOSITES: Mapping[str, Read] = {
+_COMPOSITES: Mapping[str, ValueReader] = {
     "confluent.type.Decimal": lambda message: scaled_decimal(message.value, message.scale),
-    "google.type.Date": lambda message: Days((_date(message) - _EPOCH.date()).days),
-    "google.type.DateTime": _date_time,
+    "google.type.Date": lambda message: Days((_to_date(message) - _EPOCH.date()).days),
+    "google.type.DateTime": _to_timestamp,
     "google.type.Decimal": lambda message: Decimal(message.value or 0),
     "google.type.Money": lambda message: Decimal(f"{message.units * 10**9 + message.nanos}E-9"),
-    "google.type.TimeOfDay": _time,
+    "google.type.TimeOfDay": _to_time,
 }

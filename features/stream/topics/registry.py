@@ -10,7 +10,7 @@ from uuid import UUID
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.system.extras import module_install_hint
 
-_NOT_FOUND = (40401, 40402, 40403)
+_NOT_FOUND_CODES = (40401, 40402, 40403)
 """The registry's error codes for an unknown subject, version and schema."""
 
 
@@ -83,7 +83,7 @@ class Registry:
     def _is_not_found(self, error: Exception) -> bool:
         code = getattr(error, "error_code", None)
         if code != 404:
-            return code in _NOT_FOUND
+            return code in _NOT_FOUND_CODES
         # An unknown route: either the URL is wrong, or the registry is too old to have GUIDs.
         try:
             return "AVRO" in self._client.get_schema_types()

@@ -12,9 +12,9 @@ import pyarrow as pa
 
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import ORDERS, UNITS
-from tondo.features.reading.stamps import _FORMS
+from tondo.features.reading.stamps import _FORMATS
 from tondo.features.reading.times import _EARLIEST, _FIRST, _LAST, _LAST_SERIAL, _LATEST, LOCAL
-from tondo.features.stream.topics.casting import by_group, cast_values
+from tondo.features.stream.topics.casting import cast_values, convert_by_group
 from tondo.features.stream.topics.logical import (
     ConnectTimestamp,
     Encoding,
@@ -28,7 +28,9 @@ from tondo.features.stream.topics.logical import (
 
 _NUMBER = re.compile(r"\s*-?[0-9]{1,19}(?:[.,][0-9]+)?\s*")
 _UNIT_LIMITS = [limit * factor for factor in UNITS.values() for limit in (_EARLIEST, _LATEST)]
-_SIZES = sorted({0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in range(19))})
+_MAGNITUDE_THRESHOLDS = sorted(
+    {0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in range(19))}
+)
 """The magnitude thresholds at which a number's inferred unit or format may change."""
 _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
 """The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
@@ -56,7 +58,7 @@ class TimeColumn:
     def read(self, kind: type, values: list[Any]) -> list[Any]:
         """Converts values of type ``kind`` to UTC µs, or to ``InvalidValue`` on failure."""
         if issubclass(kind, Ticks):
-            return self._ticks(kind, values)
+            return self._convert_ticks(kind, values)
         if kind is Span:
             error = InvalidValue(
                 "the value is a duration or a time of day", "Declare the column as int."
@@ -65,13 +67,13 @@ class TimeColumn:
         if kind is LocalText:
             return cast_values(self._local, [text.removesuffix("Z") for text in values], "time")
         if kind in (int, float):
-            return self._numbers(values)
+            return self._convert_numbers(values)
         if kind is str and any(map(_NUMBER.fullmatch, values)):
             values = list(map(self._as_number, values))
-            return by_group(list(map(type, values)), values, self._parse_group)
+            return convert_by_group(list(map(type, values)), values, self._parse_group)
         return cast_values(self._column, values, "time")
 
-    def _ticks(self, kind: type[Ticks], values: list[Any]) -> list[Any]:
+    def _convert_ticks(self, kind: type[Ticks], values: list[Any]) -> list[Any]:
         nanos = kind.nanos
         micros = [value * nanos // 1_000 for value in values]
         is_local = issubclass(kind, Local) or (
@@ -83,7 +85,7 @@ class TimeColumn:
                 return [_OUT_OF_RANGE] * len(group)
             return cast_values(self._local, group, "time", LOCAL) if is_local else group
 
-        return by_group([_FIRST <= time <= _LAST for time in micros], micros, convert)
+        return convert_by_group([_FIRST <= time <= _LAST for time in micros], micros, convert)
 
     def _as_number(self, text: str) -> Any:
         if not _NUMBER.fullmatch(text) or ("," in text and self._column.decimal != ","):
@@ -91,10 +93,14 @@ class TimeColumn:
         return float(text.replace(",", ".")) if "." in text or "," in text else int(text)
 
     def _parse_group(self, kind: type, values: list[Any]) -> list[Any]:
-        return cast_values(self._column, values, "time") if kind is str else self._guess(values)
+        return (
+            cast_values(self._column, values, "time")
+            if kind is str
+            else self._infer_timestamps(values)
+        )
 
-    def _numbers(self, numbers: list[Any]) -> list[Any]:
-        pairs = zip(numbers, self._guess(numbers), strict=True)
+    def _convert_numbers(self, numbers: list[Any]) -> list[Any]:
+        pairs = zip(numbers, self._infer_timestamps(numbers), strict=True)
         if self._table is not None and (hint := self._table.settings):
             return [self._check_database_time(number, time, hint) for number, time in pairs]
         return [
@@ -118,28 +124,30 @@ class TimeColumn:
             return time
         return InvalidValue(f"{number} may be days since 1970", _DAYS_HINT)
 
-    def _guess(self, numbers: list[Any]) -> list[Any]:
+    def _infer_timestamps(self, numbers: list[Any]) -> list[Any]:
         column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
         try:
             array = pa.array(numbers, arrow).to_numpy()
         except OverflowError:
             array = np.array([number if abs(number) < 2**63 else 0 for number in numbers])
-        times = by_group(
-            self._forms(array), numbers, lambda _, group: cast_values(column, group, "time", arrow)
+        times = convert_by_group(
+            self._format_keys(array),
+            numbers,
+            lambda _, group: cast_values(column, group, "time", arrow),
         )
         for start, stop in () if column.format.unit else _YEAR_9999:
             for index in np.flatnonzero((array >= start) & (array < stop)):
                 times[index] = _AMBIGUOUS_YEAR
         return times
 
-    def _forms(self, array: npt.NDArray[Any]) -> list[int]:
+    def _format_keys(self, array: npt.NDArray[Any]) -> list[int]:
         """Returns grouping keys, so that numbers with the same format are parsed together."""
         integers = np.where((np.floor(array) == array) & (abs(array) < 1e18), array, 0).astype(
             np.int64
         )
-        keys = np.searchsorted(_SIZES, array, side="right")
+        keys = np.searchsorted(_MAGNITUDE_THRESHOLDS, array, side="right")
         digits = range(len(str(max(integers.min(), 0))), len(str(integers.max())) + 1)
-        for form in _FORMS:
+        for form in _FORMATS:
             if len(form.name) in digits:
                 keys = keys * 2 + form.read(integers)[1]
         if self._column.format.dates in ORDERS:  # eight digits may also begin with the year

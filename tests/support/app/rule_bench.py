@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.service.book import AlertStore
-from tondo.app.automation.service.rules import make_rules
+from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.runs.service.request import RunRequest
@@ -28,7 +28,7 @@ class Ruled(ControlBench):
     def restart(self) -> None:
         """Starts the control loop anew, with nothing in its memory."""
         self.plane = self.make_plane()
-        self.rules = make_rules(self.platform, self.catalog, self.gallery, self.train)
+        self.rules = create_rule_engine(self.platform, self.catalog, self.gallery, self.train)
 
     def rule(self, name: str = "rule", project: str = "", **spec: Any) -> None:
         """Applies a rule."""

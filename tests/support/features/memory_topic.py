@@ -10,7 +10,7 @@ from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.conflicts import ConflictFinder
-from tondo.features.stream.landing import Lander, LandingProgress
+from tondo.features.stream.landing import LandingProgress, PartitionLakeWriter
 from tondo.features.stream.screen import PROBLEM, EventClassifier
 from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.decoding import decoder
@@ -240,5 +240,5 @@ class Pipeline:
         def judge(offset, limit):
             return screen(self.log.read(partition, offset, limit))
 
-        lander = Lander(self.source, partition, self.lake, judge, conflicts)
+        lander = PartitionLakeWriter(self.source, partition, self.lake, judge, conflicts)
         lander.land(LandingProgress(), self.log.end(partition))

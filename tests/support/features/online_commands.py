@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.support.app.online_jobs import EVENTS, HISTORY, NOON, ROW, SOURCE, VIEW, nothing, plan
 from tondo.app.data.service.online import get_online, materialize
-from tondo.app.diagnostics.service.doctor import examine
+from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.batch.view_test import events_table
@@ -42,6 +42,8 @@ def states(platform: Platform) -> set[str]:
 def online_finding(platform: Platform) -> tuple[str, str]:
     """What the doctor says about the online store."""
     (found,) = (
-        each for each in examine(platform) if each.check.replace("_", " ") == "online store"
+        each
+        for each in run_doctor_checks(platform)
+        if each.check.replace("_", " ") == "online store"
     )
     return found.state, found.found

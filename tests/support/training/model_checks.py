@@ -19,7 +19,7 @@ from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ROWS, TYPES, Case
 from tests.unit.conftest import Exporter, Sink
 from tondo.app.cluster.service.replica import ReplicaLoader
-from tondo.app.runs.service.trainers import with_inputs_of
+from tondo.app.runs.service.trainers import with_file_inputs
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.system.clock import SystemClock
@@ -42,8 +42,8 @@ from tondo.training.progress import silent
 from tondo.training.spine import build_spine
 from tondo.training.steps import RunContext
 from tondo.training.trainers.estimators.imported import load_in_process
-from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
-from tondo.training.trainers.given import ImportOptions, file_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
+from tondo.training.trainers.given import ImportOptions, import_native_model
 from tondo.training.trainers.xgboost import LocalTrainer
 
 START = datetime(2025, 1, 1, tzinfo=UTC)
@@ -96,7 +96,7 @@ def prepared(case: Case, folder: Path) -> tuple[RunContext, Dataset, ImportOptio
         case.options.get("fill", ""), ClassOptions(spine.labels()[""], positive, tuple(classes))
     )
     if not is_pickle(case.file):
-        model = with_inputs_of(case.file, inspect_model_file(case.file), model, plan)
+        model = with_file_inputs(case.file, inspect_model_file(case.file), model, plan)
     context = RunContext(model, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
     return context, make_dataset(model, frame), options
 
@@ -105,9 +105,9 @@ def imported(case: Case, folder: Path) -> Package:
     """Imports a case as ``tondo models import`` does, but without a lake and child processes."""
     context, dataset, options = prepared(case, folder)
     if is_pickle(case.file):
-        fitted = unpickled_model(case.file, dataset, options)
+        fitted = import_pickle_in_process(case.file, dataset, options)
     else:
-        fitted = file_model(case.file, dataset, options, load=load_in_process)
+        fitted = import_native_model(case.file, dataset, options, load=load_in_process)
     return steps.assemble(context, dataset, fitted)
 
 

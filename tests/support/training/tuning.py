@@ -6,12 +6,12 @@ from pathlib import Path
 
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
-from tondo.training.tuning.fitting import SearchTask, job_with, run_trial
+from tondo.training.tuning.fitting import SearchTask, override_parameters, run_trial
 from tondo.training.tuning.trial import Trial, Trials, rank_trials
 
 
 def assert_can_be_trained_again(job: TrainingJob, trials: Trials, folder: Path) -> None:
     """The parameters of the best trial say all about its model."""
     best = rank_trials(trials, job.metric)[0]
-    task = SearchTask(job_with(job, best.parameters), LocalTrainer(), job.metric, folder)
+    task = SearchTask(override_parameters(job, best.parameters), LocalTrainer(), job.metric, folder)
     assert run_trial(task, Trial(0, {}), lambda trial: None).value == best.value

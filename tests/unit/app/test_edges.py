@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.app.edges import up
 from tests.support.loopback import answering
-from tondo.app.data.service.prediction_table import LakePredictions, tables_of
+from tondo.app.data.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import post_to_service
@@ -110,7 +110,7 @@ def test_predictions_of_other_columns_go_beside() -> None:
         assert not predictions.has(TABLE, digest)
         predictions.append(TABLE, rows, digest)
         assert predictions.has(TABLE, digest)
-    tables = tables_of(lake, TABLE)
+    tables = prediction_tables(lake, TABLE)
     assert [lake.describe(table).rows for table in tables] == [2, 2]
     assert tables[0] == TABLE
 
@@ -121,5 +121,5 @@ def test_tables_of_a_family_are_not_those_of_its_neighbour() -> None:
     predictions = LakePredictions(lake)
     for table in (TABLE, f"{TABLE}_v2", f"{TABLE}_vip"):
         predictions.append(table, pa.table({"a": [1]}), table)
-    assert tables_of(lake, TABLE) == [TABLE]
+    assert prediction_tables(lake, TABLE) == [TABLE]
     assert not predictions.has(TABLE, f"{TABLE}_v2")

@@ -16,7 +16,7 @@ from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import open_platform
 from tondo.examples.bench.load import Target
 from tondo.examples.bench.point_in_time import compare
-from tondo.examples.bench.prediction_parts import by_part, steps
+from tondo.examples.bench.prediction_parts import split_by_component, steps
 from tondo.examples.bench.registry import BASELINES, run_bench
 
 
@@ -89,7 +89,7 @@ def test_the_parts_of_a_prediction_are_all_of_it(replica: Any) -> None:
         "run (uvicorn/main.py);at_once (serving/web/shell.py);dumps (json/encoder.py) 3",
         "main_loop (ray/_private/worker.py) 2",
     ]
-    assert by_part(stacks, 200.0) == {
+    assert split_by_component(stacks, 200.0) == {
         "features": 100.0,
         "routing, key, answer": 60.0,
         "event loop, network, Ray": 40.0,

@@ -14,7 +14,7 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.examples.demo.learn import parse_training_result
-from tondo.examples.demo.online import MaterializeStepResult, serves
+from tondo.examples.demo.online import MaterializeStepResult, is_serving
 from tondo.examples.demo.report import (
     Report,
     Step,
@@ -175,4 +175,4 @@ def test_served_means_steady_with_that_version(
     spec = {"family": "flights.arrival_delay"}
     status = Status(observed, phase, (), {"serving": {"version": version}})
     stored = StoredResource(make("Deployment", "d", spec), 3, 3, 0, 0, status)
-    assert serves(stored, 2) is expected
+    assert is_serving(stored, 2) is expected

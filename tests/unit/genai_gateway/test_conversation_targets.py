@@ -17,7 +17,7 @@ from tests.support.genai_gateway.gateway_world import (
 )
 from tests.support.training.model_doubles import two_servers
 from tondo.genai_gateway.conversation import Json
-from tondo.genai_gateway.money.tokens import likely_tokens
+from tondo.genai_gateway.money.tokens import estimate_string_tokens
 
 
 def turns(topic: str, count: int) -> Json:
@@ -79,4 +79,4 @@ def test_another_target_may_have_a_longer_context(message: str) -> None:
 )
 def test_an_estimate_is_near_for_every_kind_of_text(text: str, tokens: int) -> None:
     """Of the counts of XLM-RoBERTa's tokenizer, at most two fifths away."""
-    assert likely_tokens(text) == pytest.approx(tokens, rel=0.4)
+    assert estimate_string_tokens(text) == pytest.approx(tokens, rel=0.4)

@@ -14,11 +14,11 @@ from tondo.genai_gateway.money.prices import USD, read_price
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.usage_words import (
     RESPONSES,
-    anthropic_counts,
     anthropic_usage,
     converse_usage,
+    format_anthropic_usage,
+    format_openai_usage,
     gemini_usage,
-    openai_counts,
     openai_usage,
 )
 
@@ -148,13 +148,13 @@ def test_the_cost_is_that_of_the_price_library(name: str) -> None:
 @pytest.mark.parametrize(
     ("read", "write", "data"),
     [
-        (openai_usage, openai_counts, REPORTS["cache writes in chat"][4]),
+        (openai_usage, format_openai_usage, REPORTS["cache writes in chat"][4]),
         (
             responses_usage,
-            lambda usage: openai_counts(usage, RESPONSES),
+            lambda usage: format_openai_usage(usage, RESPONSES),
             REPORTS["cache writes in responses"][4],
         ),
-        (anthropic_usage, anthropic_counts, REPORTS["an hour in the cache, and searches"][4]),
+        (anthropic_usage, format_anthropic_usage, REPORTS["an hour in the cache, and searches"][4]),
     ],
 )
 def test_counts_survive_the_way_back(read: Any, write: Any, data: Json) -> None:

@@ -17,7 +17,7 @@ from tests.support.genai_gateway.gateway_world import Got, chat
 from tondo.genai_gateway import embedder
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
-from tondo.training.package.columns import tokenizer_of
+from tondo.training.package.columns import load_tokenizer
 from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.pretrained import pretrained_file
 from tondo.training.trainers.text import read_arguments, read_tensors
@@ -66,7 +66,7 @@ def test_sentences_are_as_near_as_published(model: embedder.MiniLm) -> None:
 def test_the_vectors_are_those_of_the_original(model: embedder.MiniLm) -> None:
     """The weights that the model's authors published give the same tokens and numbers in torch."""
     name = "sentence-transformers/all-MiniLM-L6-v2"
-    tokenize = tokenizer_of(pretrained_file(name, "tokenizer.json").read_text("utf-8"), 256)
+    tokenize = load_tokenizer(pretrained_file(name, "tokenizer.json").read_text("utf-8"), 256)
     arguments = read_arguments(name, 256, 1)
     network = TextNetwork(**arguments).eval()
     network.load_state_dict(read_tensors(name, arguments), strict=False)

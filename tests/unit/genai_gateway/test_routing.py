@@ -53,7 +53,7 @@ from tondo.genai_gateway.upstreams.routing import (
     Target,
     Timeouts,
     eligible_targets,
-    order,
+    order_targets,
 )
 from tondo.serving.environment import serve_environment
 
@@ -69,7 +69,7 @@ def test_weights_are_kept_and_priorities_come_first() -> None:
         Target("d", "m", weight=9, priority=1),
     ]
     health, chance = Health(ManualClock()), random.Random(1)
-    drawn = [order(targets, health, chance) for _ in range(4_000)]
+    drawn = [order_targets(targets, health, chance) for _ in range(4_000)]
     first = Counter(targets[0].provider for targets in drawn)
     assert 0.72 < first["a"] / 4_000 < 0.78
     assert all([t.provider for t in each][2:] == ["c", "d"] for each in drawn)

@@ -12,7 +12,7 @@ from tests.support.genai_gateway.gateway_exchange import answers, echo
 from tests.support.genai_gateway.gateway_world import chat
 from tondo.genai_gateway.config import ProviderConfig
 from tondo.genai_gateway.records import spans
-from tondo.genai_gateway.records.spans import SpanRecorder, conventional_name, open_tracer
+from tondo.genai_gateway.records.spans import SpanRecorder, open_tracer, otel_provider_name
 
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 CONFIG = echo({"step": "secrets"})
@@ -65,4 +65,4 @@ def test_names_are_those_of_the_conventions() -> None:
         "http://10.0.0.1/v1": "mine",
     }
     for url, name in urls.items():
-        assert conventional_name(ProviderConfig("mine", "openai", url)) == name
+        assert otel_provider_name(ProviderConfig("mine", "openai", url)) == name

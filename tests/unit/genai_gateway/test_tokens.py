@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.genai_gateway.gateway_world import run
 from tondo.genai_gateway.clock import MINUTE, SECOND, ManualClock
-from tondo.genai_gateway.clouds import Token, Tokens
+from tondo.genai_gateway.clouds import AccessToken, TokenAuthentication
 from tondo.genai_gateway.errors import UpstreamFailed
 
 
@@ -18,19 +18,21 @@ class Issuer:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self.tokens = Tokens(self, self.clock)
+        self.tokens = TokenAuthentication(self, self.clock)
         self.issued = 0
         self.open = threading.Event()
         self.open.set()
         self.fails = False
 
-    def __call__(self) -> Token:
+    def __call__(self) -> AccessToken:
         """The next token."""
         assert self.open.wait(10)
         if self.fails:
             raise OSError("the issuer is down")
         self.issued += 1
-        return Token({"authorization": f"Bearer t{self.issued}"}, self.clock.now() + 60 * MINUTE)
+        return AccessToken(
+            {"authorization": f"Bearer t{self.issued}"}, self.clock.now() + 60 * MINUTE
+        )
 
 
 async def sent(issuer: Issuer) -> str:
@@ -119,4 +121,4 @@ def test_a_token_is_never_shown() -> None:
     issuer = Issuer()
     assert run(sent(issuer)) == "t1"
     assert issuer.tokens.hide("the token t1 is wrong") == "the token [secret] is wrong"
-    assert "t1" not in repr(Token({"authorization": "Bearer t1"}, SECOND))
+    assert "t1" not in repr(AccessToken({"authorization": "Bearer t1"}, SECOND))

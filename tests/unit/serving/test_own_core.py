@@ -126,8 +126,8 @@ def test_threads_of_libraries_are_let_go(name: str) -> None:
 
 def test_how_long_a_thread_waited_only_grows() -> None:
     """The kernel says it, in nanoseconds."""
-    before = own_core.waited_ns()
-    assert 0 <= before <= own_core.waited_ns()
+    before = own_core.run_queue_wait_ns()
+    assert 0 <= before <= own_core.run_queue_wait_ns()
 
 
 async def look(seat: Seat) -> None:

@@ -14,7 +14,7 @@ from tests.support.serving.scaling import Scaled
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
 from tondo.serving.capacity.autoscaling import ByBusyTime
-from tondo.serving.capacity.busy import BUSY, BusyShare, utilization
+from tondo.serving.capacity.busy import BUSY, UtilizationMeter, utilization
 from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 
@@ -86,7 +86,7 @@ def test_a_share_is_of_one_core() -> None:
     assert utilization(nothing, (second, second, 0, second)) == 2.0
     assert utilization(nothing, nothing) == 0.0
     moments = iter([nothing, (second, second, 0, 0), (2 * second, second, 0, 0)])
-    busy = BusyShare(lambda: next(moments))
+    busy = UtilizationMeter(lambda: next(moments))
     assert [busy(), busy()] == [1.0, 0.0], "since it was asked last"
 
 

@@ -15,7 +15,7 @@ import uvicorn
 
 from tests.unit.conftest import BODY, Bench
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
-from tondo.serving.capacity.dedicated_replicas import Place
+from tondo.serving.capacity.dedicated_replicas import ReplicaPlacement
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.web import short_requests
@@ -204,7 +204,7 @@ def test_clients_of_http_1_0_get_the_end_of_the_connection(served: Served) -> No
 @pytest.mark.parametrize(("tier", "status"), [(3, 200), (1, 308)])
 def test_a_tier_answers_for_its_own_models(served: Served, tier: int, status: int) -> None:
     """Under its path, also once the head is known; for other tiers the client is sent there."""
-    replica, place = served.replica, Place(frozenset({tier}), tier)
+    replica, place = served.replica, ReplicaPlacement(frozenset({tier}), tier)
     replica.app = TierPath(replica.app, replica.app.handler, place)
     FastLane.open(replica.app)
     path = f"/t{tier}{PREDICT}"

@@ -88,15 +88,15 @@ def test_the_check_decides_on_every_interface(
 def test_only_a_repeat_offender_among_several_callers_is_isolated() -> None:
     """Not after one crash, not for a shared batch, not without others, and not forever."""
     quarantine = Quarantine()
-    quarantine.process_ended({1}, 0)
-    quarantine.process_ended({1, 2}, 1)
-    assert not quarantine.isolates(1, 2)
-    quarantine.process_ended({1}, 3)
-    assert not quarantine.isolates(1, 4)
-    assert not quarantine.isolates(2, 5)
-    assert quarantine.isolates(1, 6)
-    assert not quarantine.isolates(2, 602)
-    assert not quarantine.isolates(1, 603)
+    quarantine.record_exit({1}, 0)
+    quarantine.record_exit({1, 2}, 1)
+    assert not quarantine.should_isolate(1, 2)
+    quarantine.record_exit({1}, 3)
+    assert not quarantine.should_isolate(1, 4)
+    assert not quarantine.should_isolate(2, 5)
+    assert quarantine.should_isolate(1, 6)
+    assert not quarantine.should_isolate(2, 602)
+    assert not quarantine.should_isolate(1, 603)
 
 
 @pytest.mark.parametrize("shape", [(2,), (1, 3), (3, 3)])

@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.conftest import START, Bench
 from tondo.features.testing import ManualClock
-from tondo.serving.capacity.dedicated_replicas import SHARED, Place, Whose
+from tondo.serving.capacity.dedicated_replicas import SHARED, ReplicaGroup, ReplicaPlacement
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.web.access import FileKeys, KeyCheck, OpenAccess
@@ -22,10 +22,10 @@ MODELS = tuple(DesiredModel(f"m{tier}", tier, "/p", f"d{tier}", tier=tier) for t
 class Apart(Bench):
     """A replica of one place, told of models of every tier."""
 
-    def __init__(self, folder: Path, mine: Whose, keys: KeyCheck | None = None) -> None:
+    def __init__(self, folder: Path, mine: ReplicaGroup, keys: KeyCheck | None = None) -> None:
         super().__init__(folder)
         keys = keys or OpenAccess()
-        place = Place(APART, mine)
+        place = ReplicaPlacement(APART, mine)
         self.slots = ModelSlots(self.predictor, self.cache, self.load_service, place=place)
         app = PredictionApp(self.predictor, keys, self.metrics)
         self.path = TierPath(app, app.handler, place)
@@ -42,7 +42,7 @@ class Apart(Bench):
     [(SHARED, {"d2", "d3"}), (1, {"d1"}), (4, {"d4"}), ("m3", {"d3"}), ("m4", {"d4"})],
 )
 def test_a_replica_holds_the_models_of_its_place(
-    tmp_path: Path, mine: Whose, loaded: set[str]
+    tmp_path: Path, mine: ReplicaGroup, loaded: set[str]
 ) -> None:
     """The others are known, ready to be loaded, and take no memory."""
     replica = Apart(tmp_path, mine)

@@ -22,7 +22,7 @@ from tondo.training.output_remarks import crossing_remarks, unnamed_result_remar
 from tondo.training.package.answer import Answer
 from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.validation import compare_samples
-from tondo.training.trainers.estimators.pickled import unpickled_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process
 
 
 @pytest.mark.thorough
@@ -63,7 +63,7 @@ def test_a_single_quantile_is_imported(tmp_path: Path, loss: str) -> None:
     case = case_of(model, tmp_path / "model.joblib", ["items"], "value")
     context, dataset, options = prepared(case, tmp_path)
     dataset = replace(dataset, answer=Answer("quantiles", ("0.9",)))
-    fitted = unpickled_model(case.file, dataset, options)
+    fitted = import_pickle_in_process(case.file, dataset, options)
     assert ("assumed to be 0.9" in fitted.remark) == (loss != "quantile")
     assert steps.assemble(context, dataset, fitted).manifest.answer == dataset.answer
 

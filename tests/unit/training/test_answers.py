@@ -101,11 +101,11 @@ def test_class_probabilities_add_up_to_one(rows: int, last: list[float], total: 
     """Training and serving both find a single wrong row, and allow rounded probabilities."""
     answer, scores = Answer("classes", ("a", "b", "c")), np.full((rows, 3), 0.33)
     answer.check(scores)
-    assert not answer.why_invalid(scores)
+    assert not answer.validation_error(scores)
     scores[-1] = last
     with pytest.raises(DamagedData, match=f"add up to {total}, not 1"):
         answer.check(scores)
-    assert f"add up to {total}, not 1" in answer.why_invalid(scores)
+    assert f"add up to {total}, not 1" in answer.validation_error(scores)
     Answer("values", answer.names).check(scores)
 
 

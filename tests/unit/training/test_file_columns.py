@@ -12,7 +12,7 @@ from onnx import TensorProto, helper
 from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training.package import MatrixColumn
-from tondo.training.package.file_columns import are_positions, match_columns
+from tondo.training.package.file_columns import are_default_names, match_columns
 from tondo.training.package.intake import ImportSpec, read_input_names, verify_model_file
 from tondo.training.package.runtimes import open_runtime
 
@@ -57,7 +57,7 @@ def test_names_that_do_not_fit_are_refused(names: list[str], message: str) -> No
 )
 def test_made_up_names_are_positions(names: list[str], expected: bool) -> None:
     """Libraries number the columns of a plain matrix."""
-    assert are_positions(names) is expected
+    assert are_default_names(names) is expected
 
 
 def test_an_onnx_model_with_an_input_for_each_column_gets_one_matrix(tmp_path: Path) -> None:

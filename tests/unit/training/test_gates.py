@@ -231,7 +231,7 @@ def test_only_numbers_from_zero_to_one_are_probabilities(wrong: float, rows: int
     values = np.linspace(0, 1, rows)
     PROBABILITY.check(values)
     values[-1] = wrong
-    assert PROBABILITY.why_invalid(values)
+    assert PROBABILITY.validation_error(values)
     with pytest.raises(DamagedData, match="not a probability"):
         ANSWERS["classes"].check(values.reshape(-1, 2))
 

@@ -14,7 +14,7 @@ from tondo.features import col, when
 from tondo.features.errors import BadInput
 from tondo.training import steps
 from tondo.training.dataset import make_dataset
-from tondo.training.trainers.estimators.pickled import unpickled_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process
 
 pytestmark = [
     pytest.mark.thorough,
@@ -39,11 +39,13 @@ def test_the_hint_gives_the_answers_of_the_library(tmp_path, field, spell):
     case = case_of(model, tmp_path / "m.joblib", [field], "value")
     context, dataset, options = prepared(case, tmp_path)
     with pytest.raises(BadInput, match="recognizes them in a different format") as refused:
-        unpickled_model(case.file, dataset, options)
+        import_pickle_in_process(case.file, dataset, options)
 
     columns = eval(refused.value.hint.partition("columns=")[2], {"col": col, "when": when})
     dataset = make_dataset(replace(context.model, columns=columns), context.frame)
-    package = steps.assemble(context, dataset, unpickled_model(case.file, dataset, options))
+    package = steps.assemble(
+        context, dataset, import_pickle_in_process(case.file, dataset, options)
+    )
     answers = in_a_batch(package, table_of(rows, [field], "form__"))
     assert answers == pytest.approx(model.predict(rows.map(spell)))
 
@@ -52,4 +54,4 @@ def test_the_same_spelling_is_accepted(tmp_path):
     """Without a remark on spelling."""
     case = case_of(opaque_model(OWN[["zone"]]), tmp_path / "m.joblib", ["zone"], "value")
     _, dataset, options = prepared(case, tmp_path)
-    assert "spell" not in unpickled_model(case.file, dataset, options).remark
+    assert "spell" not in import_pickle_in_process(case.file, dataset, options).remark

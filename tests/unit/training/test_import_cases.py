@@ -106,7 +106,7 @@ def test_functions_in_a_pipeline_get_integers_and_none(tmp_path: Path) -> None:
     model = make_pipeline(FunctionTransformer(as_text), ONE_HOT, LogisticRegression())
     case = case_of(model.fit(OWN[fields], LATE), tmp_path / "m.joblib", fields)
     _, dataset, options = prepared(case, tmp_path)
-    fitted = pickled.unpickled_model(case.file, dataset, options)
+    fitted = pickled.import_pickle_in_process(case.file, dataset, options)
     rows = FAMILY[fields][150:250].astype({"items": int})
     assert fitted.expected == pytest.approx(model.predict_proba(rows)[:, 1])
     about = {"codes": None, "classes": [1], "forms": {"items": {"dtype": "int64"}}}
@@ -164,7 +164,7 @@ def test_a_pipeline_fitted_on_an_array_of_objects_gets_texts(tmp_path: Path) -> 
     parts = make_column_transformer((ONE_HOT, [0]), (StandardScaler(), [1]))
     model = make_pipeline(parts, LogisticRegression()).fit(OWN[fields].to_numpy(), LATE)
     case = case_of(model, tmp_path / "m.joblib", fields)
-    fitted = pickled.unpickled_model(case.file, *prepared(case, tmp_path)[1:])
+    fitted = pickled.import_pickle_in_process(case.file, *prepared(case, tmp_path)[1:])
     rows = FAMILY[fields][150:250].to_numpy()
     assert fitted.expected == pytest.approx(model.predict_proba(rows)[:, 1])
 
@@ -358,7 +358,7 @@ def test_a_one_vs_all_model_in_a_pipeline_is_not_called_damaged(tmp_path: Path) 
 def framework_of(case: Case) -> str:
     """The framework that would serve a pickle."""
     _, dataset, options = prepared(case, case.file.parent)
-    return pickled.unpickled_model(case.file, dataset, options).framework
+    return pickled.import_pickle_in_process(case.file, dataset, options).framework
 
 
 def test_any_error_of_a_conversion_leaves_the_model_in_python(

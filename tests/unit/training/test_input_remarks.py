@@ -28,13 +28,13 @@ from tondo.features.errors import BadInput
 from tondo.training import custom_model, steps
 from tondo.training.dataset import make_dataset
 from tondo.training.package.columns import compile_table
-from tondo.training.package.input_remarks import position_remark
+from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.trainers.estimators.gaps import impute_missing
 from tondo.training.trainers.estimators.imported import load_in_process, select_inputs
-from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
 from tondo.training.trainers.estimators.readers import input_names_of
-from tondo.training.trainers.given import file_model
+from tondo.training.trainers.given import import_native_model
 
 pytestmark = [
     pytest.mark.thorough,
@@ -50,8 +50,8 @@ def remark_of(model: Any, file: Path, fields: list[str]) -> str:
     """The remark with which a model is imported."""
     _, dataset, options = prepared(case_of(model, file, fields, "value"), file.parent)
     if is_pickle(file):
-        return unpickled_model(file, dataset, options).remark
-    return file_model(file, dataset, options, load=load_in_process).remark
+        return import_pickle_in_process(file, dataset, options).remark
+    return import_native_model(file, dataset, options, load=load_in_process).remark
 
 
 def trees(suffix: str, rows: Any) -> Any:
@@ -99,7 +99,7 @@ def test_a_single_input_of_another_name_is_reported(tmp_path: Path) -> None:
     assert "no column cost, so form__price is used for that input" in remark
     _, dataset, _ = prepared(case_of(b"", tmp_path / "m.pkl", FIELDS, "value"), tmp_path)
     with pytest.raises(BadInput, match="reads price, but the family's only column is form__items"):
-        position_remark(dataset.plan, dataset.columns[:1], "price")
+        position_warning(dataset.plan, dataset.columns[:1], "price")
 
 
 def stand_in(module: str, name: str, **attributes: Any) -> Any:

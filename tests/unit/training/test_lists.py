@@ -31,7 +31,7 @@ from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.package import Package, compile_rows, compile_table, input_names, matrix_columns
 from tondo.training.promotion import Hold
 from tondo.training.run import RunResult
-from tondo.training.trainers.given import ImportOptions, file_model
+from tondo.training.trainers.given import ImportOptions, import_native_model
 from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.torch import TorchTrainer
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -146,7 +146,7 @@ def test_a_model_from_elsewhere_can_read_lists(tmp_path: Path) -> None:
     xgboost.train({"objective": "binary:logistic"}, rows, 5).save_model(tmp_path / "theirs.ubj")
 
     def train(context: object, dataset: Dataset) -> FittedModel:
-        return file_model(tmp_path / "theirs.ubj", dataset, ImportOptions())
+        return import_native_model(tmp_path / "theirs.ubj", dataset, ImportOptions())
 
     result = run(tmp_path, frame, LocalTrainer(), columns=numbers, train=train)
     assert result.version.primary is not None

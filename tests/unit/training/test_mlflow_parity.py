@@ -20,8 +20,8 @@ from tondo.features.errors import BadInput
 from tondo.training import steps
 from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unpack_model
 from tondo.training.trainers.estimators.imported import load_in_process
-from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
-from tondo.training.trainers.given import file_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
+from tondo.training.trainers.given import import_native_model
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
 
@@ -41,9 +41,9 @@ def check_parity(folder: Path, flavour: str, model: Any, params: Any = None, **o
         context, dataset, how = prepared(case, folder)
         how = replace(how, logged=logged)
         if is_pickle(file):
-            fitted = unpickled_model(file, dataset, how)
+            fitted = import_pickle_in_process(file, dataset, how)
         else:
-            fitted = file_model(file, dataset, how, load=load_in_process)
+            fitted = import_native_model(file, dataset, how, load=load_in_process)
     assert "stopped early" not in fitted.remark
     package = steps.assemble(context, dataset, fitted)
     expected = mlflow.pyfunc.load_model(folder / "saved").predict(ROWS.astype(float))
@@ -89,7 +89,7 @@ def test_floats_do_not_stand_in_for_integers(tmp_path: Path) -> None:
     _, dataset, options = prepared(case, tmp_path)
     options = replace(options, logged=MlflowSettings(("price",), {"price": "long"}))
     with pytest.raises(BadInput, match="signature declares price as integers"):
-        unpickled_model(case.file, dataset, options)
+        import_pickle_in_process(case.file, dataset, options)
 
 
 def test_predict_does_not_stand_in_for_another_method(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from sklearn.preprocessing import FunctionTransformer, OneHotEncoder
 from tests.support.training.import_cases import LATE, OWN, TREES, case_of, served
 from tests.support.training.model_checks import prepared
 from tondo.training.trainers.estimators.opaque import trust_probes
-from tondo.training.trainers.estimators.pickled import unpickled_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
 
@@ -83,4 +83,4 @@ def test_a_rebuild_converts_as_the_earlier_release_did(tmp_path: Path) -> None:
     case = case_of(with_function(canonical), tmp_path / "m.joblib", ["city"])
     _, dataset, options = prepared(case, tmp_path)
     with trust_probes(True):
-        assert unpickled_model(case.file, dataset, options).framework == "onnx"
+        assert import_pickle_in_process(case.file, dataset, options).framework == "onnx"

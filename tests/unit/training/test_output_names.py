@@ -32,10 +32,10 @@ from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unp
 from tondo.training.package.output_matching import OutputOptions, match_outputs
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.trainers.estimators.imported import load_in_process
-from tondo.training.trainers.estimators.pickled import unpickled_model
-from tondo.training.trainers.given import file_model
+from tondo.training.trainers.estimators.pickled import import_pickle_in_process
+from tondo.training.trainers.given import import_native_model
 from tondo.training.trainers.importing import import_model_file
-from tondo.training.trainers.named_outputs import rebuild_mode, with_named_columns
+from tondo.training.trainers.named_outputs import rebuild_mode, select_output_columns
 
 FRAUD = {"": col("status") == "fraud"}
 PRICE = {"": col("price")}
@@ -111,7 +111,7 @@ def test_onnx_serves_the_named_output_or_asks(tmp_path: Path) -> None:
         ("price", OutputOptions(PRICE)),
         ("upper", OutputOptions(PRICE, ("upper",))),
     ):
-        fitted = file_model(
+        fitted = import_native_model(
             case.file, dataset, replace(options, outputs=outputs), load=load_in_process
         )
         (expected,) = onnxruntime.InferenceSession(content).run([name], {"x": rows})
@@ -129,7 +129,7 @@ def test_a_chosen_column_of_a_classifier_is_served_as_it_is(tmp_path: Path) -> N
     case = case_of(content, tmp_path / "m.onnx", ["items"])
     _, dataset, options = prepared(case, tmp_path)
     options = replace(options, outputs=OutputOptions(FRAUD, ("sfraud",)))
-    fitted = file_model(case.file, dataset, options, load=load_in_process)
+    fitted = import_native_model(case.file, dataset, options, load=load_in_process)
     expected = model.predict_proba(rows)[:, 0]
     np.testing.assert_allclose(scores(fitted, PROBABILITY, rows, tmp_path), expected, atol=1e-5)
 
@@ -225,13 +225,13 @@ def test_the_columns_of_a_class_are_matched_with_the_label(tmp_path: Path) -> No
         custom_model(classes[name], dataset) for name in ("Both", "Negative", "Synonym")
     )
     options = OutputOptions(FRAUD)
-    fitted = with_named_columns(both, dataset, options)
+    fitted = select_output_columns(both, dataset, options)
     assert scores(fitted, PROBABILITY, np.array([[20.0]], object), tmp_path).tolist() == [0.2]
-    assert with_named_columns(synonym, dataset, options).model == synonym.model
+    assert select_output_columns(synonym, dataset, options).model == synonym.model
     with pytest.raises(BadInput, match="probability of another class"):
-        with_named_columns(negative, dataset, options)
+        select_output_columns(negative, dataset, options)
     with rebuild_mode():
-        assert with_named_columns(negative, dataset, options).model == negative.model
+        assert select_output_columns(negative, dataset, options).model == negative.model
 
 
 def test_remarks_are_about_the_column_that_they_name(tmp_path: Path) -> None:
@@ -240,5 +240,7 @@ def test_remarks_are_about_the_column_that_they_name(tmp_path: Path) -> None:
     case = case_of(model, tmp_path / "m.joblib", ["price", "items", "amount"])
     case = replace(case, rows=case.rows.assign(price=1.0))
     context, dataset, options = prepared(case, tmp_path)
-    package = steps.assemble(context, dataset, unpickled_model(case.file, dataset, options))
+    package = steps.assemble(
+        context, dataset, import_pickle_in_process(case.file, dataset, options)
+    )
     assert not [text for text in remarks(context.model, dataset, package) if "all rows" in text]

@@ -24,7 +24,7 @@ from tondo.features.testing import ManualClock
 from tondo.training import custom_model
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.caching.cache import StepCache
-from tondo.training.caching.code import code_of
+from tondo.training.caching.code import trace_code
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, TrainingFrame
@@ -142,7 +142,7 @@ def test_a_file_that_a_step_reads_belongs_to_its_code(tmp_path: Path) -> None:
     for text in ("1\n", "2\n"):
         data.write_text(text)
         steps = (module["prepare"], module["train"])
-        digests.append([code_of(step, file, [tmp_path]).digest for step in steps])
+        digests.append([trace_code(step, file, [tmp_path]).digest for step in steps])
     assert digests[0][0] != digests[1][0]
     assert digests[0][1] == digests[1][1]
 

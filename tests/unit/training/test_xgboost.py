@@ -22,7 +22,12 @@ from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress, silent
 from tondo.training.trainers import loading
 from tondo.training.trainers.port import TrainingJob
-from tondo.training.trainers.resumable import Checkpoint, is_over, read_checkpoint, write_checkpoint
+from tondo.training.trainers.resumable import (
+    Checkpoint,
+    read_checkpoint,
+    should_stop,
+    write_checkpoint,
+)
 from tondo.training.trainers.xgboost import LocalTrainer
 
 
@@ -160,8 +165,8 @@ def test_a_loss_is_better_when_it_is_smaller(job: TrainingJob) -> None:
     curve = {"logloss": (0.6, 0.5, 0.55, 0.56), "auc": (0.6, 0.5, 0.55, 0.56)}
     checkpoint = Checkpoint(b"x", 4, curve)
     patient = replace(job, early_stopping=3)
-    assert is_over(checkpoint, patient)
-    assert not is_over(checkpoint, replace(patient, metric="logloss"))
+    assert should_stop(checkpoint, patient)
+    assert not should_stop(checkpoint, replace(patient, metric="logloss"))
 
 
 def test_every_stretch_is_reported(job: TrainingJob) -> None:

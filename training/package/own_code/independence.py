@@ -32,7 +32,7 @@ _ORDER_HINT = (
 
 def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
     """Raises BadInput if ``scores`` change when the rows are reordered or batched differently."""
-    if not are_same(runtime.predict(rows), scores).all():
+    if not scores_match(runtime.predict(rows), scores).all():
         raise BadInput(
             "the model returns different predictions when called again with the same rows",
             "Do not keep state between predict calls, and turn off randomness such as dropout.",
@@ -74,7 +74,7 @@ def _with_missing_values(rows: Matrix) -> Matrix:
 
 
 def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:
-    differs = ~are_same(scores, expected)
+    differs = ~scores_match(scores, expected)
     if differs.any():
         raise BadInput(
             f"the model's prediction for a row depends on its batch: {expected[differs][0]:.4g} "
@@ -83,7 +83,7 @@ def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None
         )
 
 
-def are_same(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
+def scores_match(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
     """Returns a mask of the scores that match ``expected`` within rounding error."""
     size = np.abs(expected[np.isfinite(expected)]).max(initial=0.0)
     return np.asarray(np.isclose(scores, expected, _TOLERANCE, _TOLERANCE * size, equal_nan=True))

@@ -46,7 +46,7 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
     ``columns`` maps column names to kinds. ``numbers`` is a float64 matrix of the numeric columns,
     and ``others`` contains the remaining columns by name.
     """
-    names = _index(*columns)
+    names = _column_index(*columns)
     if not others:
         return pd.DataFrame(numbers, columns=names, copy=False)
     positions = iter(range(len(columns)))
@@ -60,7 +60,7 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
 
 
 @lru_cache(16)
-def _index(*names: str) -> Any:
+def _column_index(*names: str) -> Any:
     """Returns a cached column index, which takes pandas longer to build than the frame."""
     return pd.Index(names)
 
@@ -139,18 +139,18 @@ class Predictor:
 
     def _read(self, result: Any, rows: int) -> tuple[Any, Any]:
         if self.result_names is None:
-            self.result_names = _names(result)
+            self.result_names = _result_names(result)
         if self._outputs and not isinstance(result, pd.DataFrame):
             result = pd.DataFrame(result)
         if not isinstance(result, (pd.Series, pd.DataFrame)):
-            _refuse_times(result)
+            _reject_datetimes(result)
             return np.ascontiguousarray(result, np.float64), None
         if isinstance(result, pd.DataFrame):
             columns = tuple(result.columns)
             if columns not in self._orders:
                 self._orders = {columns: self._select_columns(list(columns))}
             result = result.iloc[:, self._orders[columns]]
-        _refuse_times(result)
+        _reject_datetimes(result)
         scores = np.ascontiguousarray(result.to_numpy(np.float64, na_value=np.nan))
         index = result.index
         if index.is_monotonic_increasing or index.dtype.kind not in "iu":
@@ -216,7 +216,7 @@ def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> 
     return all_indexes if is_numbered or fits else None
 
 
-def _names(result: Any) -> list[str]:
+def _result_names(result: Any) -> list[str]:
     if isinstance(result, pd.DataFrame):
         return [str(column) for column in result.columns]
     if isinstance(result, pd.Series) and result.name is not None:
@@ -225,7 +225,7 @@ def _names(result: Any) -> list[str]:
     return [str(index) for index in range(shape[1] if len(shape) > 1 else 1)]
 
 
-def _refuse_times(result: Any) -> None:
+def _reject_datetimes(result: Any) -> None:
     """Rejects datetimes and timedeltas, which NumPy would cast to unitless numbers."""
     dtypes = result.dtypes if isinstance(result, pd.DataFrame) else [getattr(result, "dtype", None)]
     if any(getattr(dtype, "kind", "") in ("m", "M") for dtype in dtypes):

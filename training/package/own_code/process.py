@@ -25,7 +25,7 @@ from tondo.features.system.process_tree import tree_resident_bytes
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.packages import install_requirements
-from tondo.training.package.own_code.rounding import rounded_in_matrix, rounding_remark
+from tondo.training.package.own_code.rounding import lossy_matrix_columns, rounding_warning
 from tondo.training.package.own_code.values import split_kinds
 
 _POLL_S, _MEMORY_CHECK_S = 0.1, 0.5
@@ -102,7 +102,7 @@ class ModelProcess:
         """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
         numbers, others = split_kinds(matrix, self._columns)
         if self._warns_of_rounding:
-            self._warn_once(rounded_in_matrix(matrix, numbers, self._columns))
+            self._warn_once(lossy_matrix_columns(matrix, numbers, self._columns))
         header = orjson.dumps({"rows": len(matrix), "others": others})
         self._wait_until = time.monotonic() + self._seconds
         self._send(header, numbers.tobytes())
@@ -131,7 +131,7 @@ class ModelProcess:
     def _warn_once(self, rounded: set[str]) -> None:
         if names := rounded - self._rounded:
             self._rounded |= names
-            _log.warning("%s", rounding_remark(sorted(names)))
+            _log.warning("%s", rounding_warning(sorted(names)))
 
     def _send(self, header: bytes, content: bytes) -> None:
         data = memoryview(main.SIZES.pack(len(header), len(content)) + header + content)
@@ -139,7 +139,7 @@ class ModelProcess:
             try:
                 data = data[self._channel.send(data) :]
             except BlockingIOError:
-                self._check()
+                self._check_limits()
             except OSError:
                 raise self._exit_error() from None
 
@@ -161,7 +161,7 @@ class ModelProcess:
             try:
                 part = self._channel.recv(max(size - len(data), _READ_SIZE))
             except BlockingIOError:
-                self._check()
+                self._check_limits()
                 continue
             except OSError:
                 part = b""
@@ -170,7 +170,7 @@ class ModelProcess:
             data += part
         return data
 
-    def _check(self) -> None:
+    def _check_limits(self) -> None:
         """Raises ProcessEnded if the process has exited or exceeds a limit."""
         if self._process.poll() is not None:
             raise self._exit_error()

@@ -25,14 +25,14 @@ class Quarantine:
         """Returns whether the model process exited within the quarantine period."""
         return now - self._ended_at < _QUARANTINE_S
 
-    def process_ended(self, callers: set[int], now: float) -> None:
+    def record_exit(self, callers: set[int], now: float) -> None:
         """Records that the process exited while handling these callers' requests."""
         with self._lock:
             if len(callers) == 1 and self.has_recent_exit(now):
                 self._blamed_at |= dict.fromkeys(callers, now)
             self._ended_at = now
 
-    def isolates(self, caller: int, now: float) -> bool:
+    def should_isolate(self, caller: int, now: float) -> bool:
         """Returns whether a caller is quarantined while others are also using the model."""
         with self._lock:
             self._seen_at[caller] = now

@@ -15,23 +15,23 @@ from tondo.training.package.file_columns import join_names
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code.main import NUMBER
 
-_EXACT = 2**53
+_MAX_EXACT_INT = 2**53
 
 
-def rounded_in_rows(columns: Sequence[MatrixColumn], rows: FamilyRows) -> list[str]:
+def lossy_sample_columns(columns: Sequence[MatrixColumn], rows: FamilyRows) -> list[str]:
     """Returns the integer columns whose sample values lose precision as float64."""
     names = []
     for column in columns:
         if rows.dtype(column) == "int":
             values = rows.values(column).drop_null().to_numpy()
-            if any(map(_is_rounded, values[np.abs(values) > _EXACT])):
+            if any(map(_is_rounded, values[np.abs(values) > _MAX_EXACT_INT])):
                 names.append(column.name)
     return names
 
 
-def rounded_in_matrix(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str]) -> set[str]:
+def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str]) -> set[str]:
     """Returns the columns that lost precision when ``matrix`` was cast to ``numbers``."""
-    is_large = np.abs(numbers) >= _EXACT
+    is_large = np.abs(numbers) >= _MAX_EXACT_INT
     if not is_large.any():
         return set()
     columns = [(index, name) for index, name in enumerate(kinds) if kinds[name] == NUMBER]
@@ -42,7 +42,7 @@ def rounded_in_matrix(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str])
     }
 
 
-def rounding_remark(names: Collection[str]) -> str:
+def rounding_warning(names: Collection[str]) -> str:
     """Returns a precision-loss warning for the columns, or "" if there are none."""
     remark = (
         f"the model receives numbers as float64, which rounds the integers beyond 2**53 in "

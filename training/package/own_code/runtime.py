@@ -36,8 +36,8 @@ from tondo.training.package.runtimes.port import Runtime
 
 _MAX_BATCH_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
 """The maximum size and target duration of a batch that merges several requests."""
-_RECENT_S = 600
-_FOLDER = "tondo-model-"
+_FAILURE_WINDOW_S = 600
+_FOLDER_PREFIX = "tondo-model-"
 _log = logging.getLogger("tondo.serving")
 
 
@@ -99,7 +99,7 @@ class OwnCodeRuntime(Runtime):
 
     def _worker_for(self, caller: int) -> _ModelWorker:
         now = time.monotonic()
-        if self._quarantine.isolates(caller, now):
+        if self._quarantine.should_isolate(caller, now):
             if self._isolated is None:
                 _log.warning("a caller keeps crashing a model process and is now isolated")
                 self._isolated = self._new_worker(self._worker)
@@ -115,11 +115,14 @@ class OwnCodeRuntime(Runtime):
 
     def trouble(self) -> str:
         """Summarizes recent failures of the model's code, or returns "" if there were none."""
-        since = time.monotonic() - _RECENT_S
+        since = time.monotonic() - _FAILURE_WINDOW_S
         recent = [reason for failed_at, reason in [*self._failures] if failed_at > since]
         if not recent:
             return ""
-        return f"its code failed {len(recent)} times in {_RECENT_S // 60} minutes: {recent[-1]}"
+        return (
+            f"its code failed {len(recent)} times in {_FAILURE_WINDOW_S // 60} minutes: "
+            f"{recent[-1]}"
+        )
 
     def close(self) -> None:
         self._worker.close()
@@ -179,7 +182,7 @@ class _ModelWorker:
                 self._forward_calls(error)
                 return
             self.loaded.set_result(None)
-            with suppress(_Closed):
+            with suppress(_WorkerClosed):
                 while True:
                     for batch in self._batches(self._next_calls()):
                         self._run_batch(batch)
@@ -201,7 +204,7 @@ class _ModelWorker:
                 self.close()  # again, so that it takes effect once these calls are answered
                 break
             if call is None:
-                raise _Closed
+                raise _WorkerClosed
             if call.scores.set_running_or_notify_cancel():
                 calls.append(call)
                 rows += len(call.matrix)
@@ -223,7 +226,7 @@ class _ModelWorker:
             return
         matrices = [call.matrix for call in calls]
         try:
-            scores, seconds = self._scores(
+            scores, seconds = self._predict_timed(
                 np.concatenate(matrices) if len(calls) > 1 else matrices[0]
             )
         except Exception as error:
@@ -238,7 +241,7 @@ class _ModelWorker:
         """Fails a single call, or retries a batch's calls individually."""
         now = time.monotonic()
         if isinstance(error, ProcessEnded):
-            self._quarantine.process_ended({c.caller for c in calls if c.caller is not None}, now)
+            self._quarantine.record_exit({c.caller for c in calls if c.caller is not None}, now)
         if len(calls) == 1 or not all(call.deadline.left() for call in calls):
             self._failures.append((now, str(error).partition("\n")[0]))
         if len(calls) == 1:
@@ -247,7 +250,7 @@ class _ModelWorker:
         for call in calls:
             self._run_batch([call])
 
-    def _scores(self, matrix: Matrix) -> tuple[Floats, float]:
+    def _predict_timed(self, matrix: Matrix) -> tuple[Floats, float]:
         """Runs the model and returns its scores and the elapsed seconds."""
         self._restart_if_needed()
         started = time.perf_counter()
@@ -303,12 +306,14 @@ def _deadline_error() -> DeadlinePassed:
 @contextmanager
 def temporary_model_folder() -> Iterator[str]:
     """Yields a temporary folder, after removing those left behind by killed processes."""
-    for leftover in Path(gettempdir()).glob(f"{_FOLDER}*"):
+    for leftover in Path(gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
         if not psutil.pid_exists(int(leftover.name.split("-")[2])):
             shutil.rmtree(leftover, ignore_errors=True)
-    with TemporaryDirectory(prefix=f"{_FOLDER}{os.getpid()}-", ignore_cleanup_errors=True) as path:
+    with TemporaryDirectory(
+        prefix=f"{_FOLDER_PREFIX}{os.getpid()}-", ignore_cleanup_errors=True
+    ) as path:
         yield path
 
 
-class _Closed(Exception):
+class _WorkerClosed(Exception):
     """The runtime was closed."""

@@ -65,7 +65,7 @@ def _kind(expr: Expr, schema: Mapping[str, DType]) -> str:
 
 def compile_value_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     """Compiles a function that converts rows of service outputs to an object matrix."""
-    return compile_row_converter(plan, columns, _matrix_of)
+    return compile_row_converter(plan, columns, _to_object_matrix)
 
 
 def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
@@ -74,12 +74,12 @@ def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> P
 
     def prepare(table: pa.Table) -> Matrix:
         values = [compute_column(column.expr, schema, table).to_pylist() for column in columns]
-        return _matrix_of([*zip(*values, strict=True)]).reshape(table.num_rows, len(columns))
+        return _to_object_matrix([*zip(*values, strict=True)]).reshape(table.num_rows, len(columns))
 
     return prepare
 
 
-def _matrix_of(rows: Sequence[Values]) -> Matrix:
+def _to_object_matrix(rows: Sequence[Values]) -> Matrix:
     count = sum(map(len, rows))
     matrix: Matrix = np.fromiter(chain.from_iterable(rows), object, count)
     return matrix.reshape(len(rows), -1) if count else matrix

@@ -90,7 +90,7 @@ def _load_torch() -> None:
     """
     if "torch" in sys.modules:
         return
-    _link()
+    _load_shared_libraries()
     interval, gc_enabled = sys.getswitchinterval(), gc.isenabled()
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     gc.disable()
@@ -104,7 +104,7 @@ def _load_torch() -> None:
             gc.enable()
 
 
-def _link() -> None:
+def _load_shared_libraries() -> None:
     """Loads PyTorch's shared libraries through ctypes, which releases the GIL."""
     package = find_spec("torch")
     if package is None or package.origin is None or sys.platform != "linux":

@@ -44,16 +44,16 @@ def flatten(forest: Forest, columns: int) -> bytes:
 
     The parity check must compare its scores with the library's own before it is used.
     """
-    levels = _levels(forest)
+    levels = _nodes_by_depth(forest)
     order = np.concatenate(levels)
     transform = TRANSFORMS.index(forest.transform)
     header = [len(forest.roots), len(levels) - 1, transform, len(forest.base)]
-    choices, virtual = _choices(forest, columns)
-    arrays = _by_level(forest, order, columns, virtual)
+    choices, virtual = _build_category_tables(forest, columns)
+    arrays = _build_node_arrays(forest, order, columns, virtual)
     return save({**arrays, **choices, "about": np.array(header, dtype=np.int32)})
 
 
-def _levels(forest: Forest) -> list[Ints]:
+def _nodes_by_depth(forest: Forest) -> list[Ints]:
     """Groups all nodes by depth, in breadth-first order with siblings adjacent."""
     levels = [forest.roots]
     while (inner := levels[-1][forest.left[levels[-1]] != LEAF]).size:
@@ -61,7 +61,9 @@ def _levels(forest: Forest) -> list[Ints]:
     return levels
 
 
-def _choices(forest: Forest, columns: int) -> tuple[dict[str, npt.NDArray[Any]], dict[int, int]]:
+def _build_category_tables(
+    forest: Forest, columns: int
+) -> tuple[dict[str, npt.NDArray[Any]], dict[int, int]]:
     """Returns lookup tables for categorical splits, and each split's virtual column index.
 
     A virtual column holds 0 or 1, looked up by the row's category code.
@@ -78,7 +80,7 @@ def _choices(forest: Forest, columns: int) -> tuple[dict[str, npt.NDArray[Any]],
     return arrays, indexes
 
 
-def _by_level(
+def _build_node_arrays(
     forest: Forest, order: Ints, columns: int, virtual: Mapping[int, int]
 ) -> dict[str, npt.NDArray[Any]]:
     """Builds the TreesRuntime arrays with the nodes in the given order."""

@@ -94,13 +94,13 @@ class Int8Layer(torch.nn.Module):  # type: ignore[misc]
         return self.norm2(vectors + self.outer(functional.gelu(self.inner(vectors))))
 
 
-def with_int8(module: torch.nn.Module) -> int:
+def quantize_module(module: torch.nn.Module) -> int:
     """Quantizes a module's large layers in place, and returns how many were replaced."""
     count = 0
     for name, layer in module.named_children():
         quantized = _quantize_layer(layer)
         if quantized is None:
-            count += with_int8(layer)
+            count += quantize_module(layer)
         else:
             setattr(module, name, quantized)
             count += 1

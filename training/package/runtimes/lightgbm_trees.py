@@ -10,7 +10,7 @@ import numpy as np
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Bools, Floats, Floats32, Ints
 from tondo.training.package.runtimes.flattening import Forest
-from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
+from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 TRANSFORM_OF = {
     "binary": "logistic",
@@ -56,7 +56,7 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
     Without ``categories``, only the structure is read. Raises DamagedData if the file is corrupt
     or, with ``categories``, if the scores are not a plain sum of trees.
     """
-    header, *sections = _sections(content)
+    header, *sections = _parse_sections(content)
     objective, *options = header["objective"].split()
     parts = int(header["num_tree_per_iteration"])
     is_served = categories is not None
@@ -69,7 +69,7 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
         raise DamagedData("its scores are the square of the sum of its trees")
     if not sections or parts < 1 or len(sections) % parts:
         raise DamagedData("its rounds do not match its trees")
-    trees = [_tree(section, is_served) for section in sections]
+    trees = [_parse_tree(section, is_served) for section in sections]
     sizes = np.array([len(tree.left) for tree in trees])
     starts = np.cumsum(sizes) - sizes
     offset = np.repeat(starts, sizes)
@@ -84,19 +84,19 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
         roots=starts.reshape(-1, parts).T.ravel(),
         base=np.zeros(parts, dtype=np.float32),
         transform=TRANSFORM_OF.get(objective, "none"),
-        choices={} if categories is None else _choices(trees, starts, categories),
+        choices={} if categories is None else _categorical_splits(trees, starts, categories),
     )
 
 
 def check_lightgbm(content: bytes, columns: int) -> None:
     """Raises DamagedData unless a model consists of valid trees over ``columns`` inputs."""
     forest = forest_of(content)
-    if count_reached(forest.left, forest.right, forest.roots) != len(forest.left):
+    if count_reachable(forest.left, forest.right, forest.roots) != len(forest.left):
         raise DamagedData("its trees have unreachable nodes")
     check_splits(forest.left, forest.column, columns)
 
 
-def _sections(content: bytes) -> Iterator[Section]:
+def _parse_sections(content: bytes) -> Iterator[Section]:
     """Yields the header and then each tree as a dictionary of fields."""
     text, end, _ = content.decode().partition("\nend of trees")
     if not end:
@@ -106,18 +106,18 @@ def _sections(content: bytes) -> Iterator[Section]:
         yield {name: value for name, _, value in lines}
 
 
-def _tree(section: Section, is_served: bool) -> _Tree:
+def _parse_tree(section: Section, is_served: bool) -> _Tree:
     leaves = int(section["num_leaves"])
     if is_served and int(section.get("is_linear", "0")):
         raise DamagedData("its leaves are linear models")
-    scores = _numbers(section, "leaf_value", leaves)
+    scores = _parse_numbers(section, "leaf_value", leaves)
     if leaves == 1:
         leaf = np.full(1, LEAF)
         zero = np.zeros(1, dtype=np.float32)
         return _Tree(leaf, leaf, np.zeros(1, np.int64), zero, zero > 0, scores, {})
     inner = leaves - 1
     left, right, column, kind = (
-        _numbers(section, name, inner).astype(np.int64)
+        _parse_numbers(section, name, inner).astype(np.int64)
         for name in ("left_child", "right_child", "split_feature", "decision_type")
     )
     threshold = np.array(section["threshold"].split(), dtype=np.float64)
@@ -131,14 +131,14 @@ def _tree(section: Section, is_served: bool) -> _Tree:
         left=np.append(_child_indexes(left, inner), no_children),
         right=np.append(_child_indexes(right, inner), no_children),
         column=np.append(column, np.zeros(leaves, dtype=np.int64)),
-        split=np.append(_less_than(threshold), zeros),
+        split=np.append(_to_strict_thresholds(threshold), zeros),
         missing_left=np.append(is_left & ~by_category, zeros > 0),
         score=np.append(np.zeros(inner, dtype=np.float32), scores),
-        sets=_sets(section, threshold, np.flatnonzero(by_category)),
+        sets=_parse_category_sets(section, threshold, np.flatnonzero(by_category)),
     )
 
 
-def _numbers(section: Section, name: str, count: int) -> Floats32:
+def _parse_numbers(section: Section, name: str, count: int) -> Floats32:
     numbers = np.array(section[name].split(), dtype=np.float64)
     if len(numbers) != count or not np.isfinite(numbers).all():
         raise DamagedData(f"{name} has {len(numbers)} values, not {count}, or not all are finite")
@@ -150,7 +150,7 @@ def _child_indexes(children: Ints, inner: int) -> Ints:
     return np.where(children < 0, inner + ~children, children)
 
 
-def _less_than(threshold: Floats) -> Floats32:
+def _to_strict_thresholds(threshold: Floats) -> Floats32:
     """Converts ``x <= threshold`` splits to equivalent float32 ``x < split`` values."""
     with np.errstate(over="ignore"):  # a split of missing values from all others is at 1e300
         split = threshold.astype(np.float32)
@@ -158,7 +158,7 @@ def _less_than(threshold: Floats) -> Floats32:
         return np.where(is_above, split, np.nextafter(split, np.float32(np.inf)))
 
 
-def _sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:
+def _parse_category_sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:
     if not nodes.size:
         return {}
     bounds = np.array(section["cat_boundaries"].split(), dtype=np.int64)
@@ -173,7 +173,9 @@ def _sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:
     return sets
 
 
-def _choices(trees: Sequence[_Tree], starts: Ints, sizes: Sequence[int]) -> dict[int, Bools]:
+def _categorical_splits(
+    trees: Sequence[_Tree], starts: Ints, sizes: Sequence[int]
+) -> dict[int, Bools]:
     """Returns the codes that go right at each categorical split. Missing values go right."""
     choices = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):

@@ -14,7 +14,7 @@ import torch
 
 from tondo.features.errors import DamagedData
 from tondo.features.values.naming import did_you_mean
-from tondo.training.package.runtimes.int8 import with_int8
+from tondo.training.package.runtimes.int8 import quantize_module
 from tondo.training.package.runtimes.mlp import Mlp, Tower, Towers
 from tondo.training.package.runtimes.transformer import TextNetwork
 
@@ -27,7 +27,7 @@ class Int8Network(torch.nn.Module):  # type: ignore[misc]
     def __init__(self, columns: int, module: str, arguments: Mapping[str, Any]) -> None:
         super().__init__()
         self.network = module_class(module)(**arguments)
-        with_int8(self.network)
+        quantize_module(self.network)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the wrapped network's predictions."""

@@ -45,7 +45,7 @@ class CompiledTrees(Runtime):
             roots,
             depth,
             self._transform == "logistic",
-            [(column, *table.shape, table.tobytes()) for column, table in _choices_of(arrays)],
+            [(column, *table.shape, table.tobytes()) for column, table in _category_tables(arrays)],
         )
 
     def predict(self, matrix: Floats32) -> Floats:
@@ -74,20 +74,20 @@ class TreesRuntime(Runtime):
         self._transform = TRANSFORMS[transform]
         self._parts = parts[0] if parts else 1
         self._roots = np.arange(roots)
-        self._choices = _choices_of(arrays)
+        self._choices = _category_tables(arrays)
 
     def predict(self, matrix: Floats32) -> Floats:
         if len(matrix) == 1:
-            return self._scores(compared_values(matrix, self._choices)[0], self._roots)[None]
+            return self._scores(expand_inputs(matrix, self._choices)[0], self._roots)[None]
         rows = max(_BATCH_SIZE // len(self._roots), 1)
         parts = [
-            self._many(matrix[start : start + rows])
+            self._predict_batch(matrix[start : start + rows])
             for start in range(0, max(len(matrix), 1), rows)
         ]
         return np.concatenate(parts)
 
-    def _many(self, matrix: Floats32) -> Floats:
-        values = compared_values(matrix, self._choices)
+    def _predict_batch(self, matrix: Floats32) -> Floats:
+        values = expand_inputs(matrix, self._choices)
         rows, width = values.shape
         start = np.broadcast_to(self._roots, (rows, len(self._roots)))
         return self._scores(values.ravel(), start, np.arange(0, rows * width, width)[:, None])
@@ -113,13 +113,13 @@ class TreesRuntime(Runtime):
         return np.asarray(predictions, dtype=np.float64)
 
 
-def _choices_of(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
+def _category_tables(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
     """Returns each categorical column's index and its table of split results by code."""
     names = (name for name in arrays if name.startswith(CHOICES))
     return sorted((int(name.removeprefix(CHOICES)), arrays[name]) for name in names)
 
 
-def compared_values(
+def expand_inputs(
     matrix: Floats32, choices: list[tuple[int, npt.NDArray[np.uint8]]] | None = None
 ) -> Floats32:
     """Expands an input matrix into the values that tree nodes compare with their thresholds.

@@ -59,9 +59,9 @@ def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
         missing_left=_concat_field(trees, "default_left", np.bool_),
         score=values,
         roots=starts[np.argsort(parts, kind="stable")],
-        base=_base(learner["learner_model_param"], transform),
+        base=_compute_intercepts(learner["learner_model_param"], transform),
         transform=transform,
-        choices=_choices(trees, starts, categories),
+        choices=_categorical_splits(trees, starts, categories),
     )
 
 
@@ -69,7 +69,7 @@ def _concat_field(trees: Sequence[Mapping[str, Any]], name: str, dtype: type) ->
     return np.concatenate([np.asarray(tree[name], dtype=dtype) for tree in trees])
 
 
-def _base(parameters: Mapping[str, str], transform: str) -> Floats32:
+def _compute_intercepts(parameters: Mapping[str, str], transform: str) -> Floats32:
     """Returns each output's intercept by inverting the transform on XGBoost's base score."""
     score = orjson.loads(parameters["base_score"])
     base = np.asarray(score if isinstance(score, list) else [score], dtype=np.float64)
@@ -81,7 +81,7 @@ def _base(parameters: Mapping[str, str], transform: str) -> Floats32:
     return np.broadcast_to(base, parts).astype(np.float32)
 
 
-def _choices(
+def _categorical_splits(
     trees: Sequence[Mapping[str, Any]], starts: Ints, sizes: Sequence[int]
 ) -> dict[int, Bools]:
     """Returns the codes that go right at each categorical split."""

@@ -14,16 +14,16 @@ import numpy as np
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
-from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
+from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 _SCORES = re.compile(r"\[?[-+.0-9eE]{1,40}(,[-+.0-9eE]{1,40})*\]?")
 _NODE_FIELDS = (
     *("left_children", "right_children", "parents", "split_indices", "split_conditions"),
     *("default_left", "base_weights", "loss_changes", "sum_hessian", "split_type"),
 )
-_LARGEST_CATEGORY = 1 << 24
+_CATEGORY_LIMIT = 1 << 24
 """The category code limit. XGBoost stores codes as float32, which is exact up to here."""
-_ROOT = 2**31 - 1
+_NO_PARENT = 2**31 - 1
 """The sentinel parent index of a root node."""
 
 
@@ -58,10 +58,10 @@ def _check_trees(model: Mapping[str, Any], columns: int, parts: int) -> None:
     _check_equal("tree_info", len(model["tree_info"]), len(trees))
     if parts > max(len(trees), 1):
         raise DamagedData(f"it has {parts} scores per row, but only {len(trees)} trees")
-    part = _ints(model, "tree_info")
+    part = _read_ints(model, "tree_info")
     if part.size and not 0 <= part.min() <= part.max() < parts:
         raise DamagedData("a tree belongs to a class that does not exist")
-    rounds = _ints(model, "iteration_indptr") if "iteration_indptr" in model else np.zeros(0)
+    rounds = _read_ints(model, "iteration_indptr") if "iteration_indptr" in model else np.zeros(0)
     if rounds.size and (rounds[0] != 0 or rounds[-1] != len(trees) or (np.diff(rounds) < 0).any()):
         raise DamagedData("its rounds do not match its trees")
     if trees:
@@ -76,15 +76,15 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
     offset = np.repeat(roots, sizes)
     ends = np.repeat(roots + sizes, sizes)
     left, right, parents, column = (
-        np.concatenate([_ints(tree, name) for tree in trees])
+        np.concatenate([_read_ints(tree, name) for tree in trees])
         for name in ("left_children", "right_children", "parents", "split_indices")
     )
     left, right = _global_indexes(left, offset, ends), _global_indexes(right, offset, ends)
     deleted = sum(int(tree["tree_param"]["num_deleted"]) for tree in trees)
-    _check_equal("num_nodes", count_reached(left, right, roots) + deleted, len(left))
+    _check_equal("num_nodes", count_reachable(left, right, roots) + deleted, len(left))
     check_splits(left, column, columns)
     inner = np.flatnonzero(left != LEAF)
-    if (parents[roots] != _ROOT).any() or any(
+    if (parents[roots] != _NO_PARENT).any() or any(
         (parents[children[inner]] + offset[inner] != inner).any() for children in (left, right)
     ):
         raise DamagedData("a tree node has the wrong parent")
@@ -112,22 +112,22 @@ def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
         _check_equal(name, len(tree[name]), nodes)
     # There is a list of categories for each categorical split.
     node, start, size = (
-        _ints(tree, f"categories_{part}") for part in ("nodes", "segments", "sizes")
+        _read_ints(tree, f"categories_{part}") for part in ("nodes", "segments", "sizes")
     )
-    categories = _ints(tree, "categories")
+    categories = _read_ints(tree, "categories")
     if not len(node) == len(start) == len(size):
         raise DamagedData("its category lists differ in length")
-    if not np.array_equal(np.flatnonzero(_ints(tree, "split_type")), np.sort(node)):
+    if not np.array_equal(np.flatnonzero(_read_ints(tree, "split_type")), np.sort(node)):
         raise DamagedData("its category lists do not match its nodes")
     if node.size and not (
         start.min() >= 0 <= size.min() and (start + size).max() <= len(categories)
     ):
         raise DamagedData("a category list is truncated")
-    if categories.size and not 0 <= categories.min() <= categories.max() < _LARGEST_CATEGORY:
+    if categories.size and not 0 <= categories.min() <= categories.max() < _CATEGORY_LIMIT:
         raise DamagedData("a category code is out of range")
 
 
-def _ints(data: Mapping[str, Any], name: str) -> Ints:
+def _read_ints(data: Mapping[str, Any], name: str) -> Ints:
     array = np.asarray(data[name])
     if array.ndim != 1 or (array.size and array.dtype.kind not in "biu"):
         raise DamagedData(f"{name} must contain only integers")

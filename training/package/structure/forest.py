@@ -11,7 +11,7 @@ LEAF = -1
 """The sentinel child index that marks a leaf."""
 
 
-def count_reached(left: Ints, right: Ints, roots: Ints) -> int:
+def count_reachable(left: Ints, right: Ints, roots: Ints) -> int:
     """Counts the nodes that can be reached from the roots.
 
     Raises DamagedData if a child does not exist, or if the trees have a cycle or share a node.

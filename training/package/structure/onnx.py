@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
 from tondo.training.package.reasons import reason
-from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
+from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 _STANDARD_OPS = """
 Abs Add And ArgMax ArgMin BatchNormalization Cast Ceil Clip Concat Constant Div Dropout Elu
@@ -53,13 +53,13 @@ def check_onnx(content: bytes, columns: int) -> None:
     _check_input(model.graph, columns)
     for tensor in _tensors(model.graph):
         _check_tensor(tensor)
-    widths = _widths(model, columns)
+    widths = _infer_widths(model, columns)
     for node in model.graph.node:
         # Where the width is not known, ONNX Runtime compares it with the trees when it predicts.
         _check_node(node, widths.get(node.input[0] if node.input else "", _ID_LIMIT))
 
 
-def _widths(model: Any, columns: int) -> dict[str, int]:
+def _infer_widths(model: Any, columns: int) -> dict[str, int]:
     """Returns the column count of each tensor whose shape can be inferred."""
     model_copy = onnx.ModelProto()
     model_copy.CopyFrom(model)
@@ -152,7 +152,7 @@ def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
         for child in (true_ids, false_ids)
     )
     roots = np.flatnonzero(np.append(True, np.diff(tree) != 0)) if len(tree) else tree
-    if count_reached(left, right, roots) != len(left):
+    if count_reachable(left, right, roots) != len(left):
         raise DamagedData("its trees have unreachable nodes")
     check_splits(left, column, columns)
 

@@ -55,7 +55,7 @@ def read_architecture(path: Path) -> Architecture:
     )
 
 
-def inner_module(path: Path, name: str, architecture: Architecture) -> bytes:
+def extract_submodule(path: Path, name: str, architecture: Architecture) -> bytes:
     """Extracts a submodule as a standalone safetensors file."""
     prefix = f"{name}."
     tensors = load_file(path).items()

@@ -13,7 +13,7 @@ from safetensors.numpy import load
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
 from tondo.training.package.runtimes.trees import CHOICES, TRANSFORMS
-from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
+from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 _NODE_FIELDS = ("column", "left", "split", "score")
 
@@ -38,7 +38,7 @@ def check_trees(path: Path, columns: int) -> None:
     right_children = np.where(is_leaf, LEAF, left_children + 1)
     if not 0 < roots <= len(left):
         raise DamagedData("the tree count must be between 1 and the node count")
-    if count_reached(left_children, right_children, np.arange(roots)) != len(left):
+    if count_reachable(left_children, right_children, np.arange(roots)) != len(left):
         raise DamagedData("its trees have unreachable nodes")
     if _depth(left_children, roots) != depth:
         raise DamagedData("its trees do not have the declared depth")

@@ -20,7 +20,7 @@ from tondo.training.package.fitted_types import (
     as_texts,
     as_type,
 )
-from tondo.training.package.input_remarks import unknown_categories_remark
+from tondo.training.package.input_remarks import unknown_categories_warning
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.trainers.estimators.readers import InputStep, downstream_readers
 
@@ -37,7 +37,7 @@ class InputForms:
     remarks: Sequence[str] = ()
 
 
-def forms_of(
+def infer_input_forms(
     readers: Sequence[InputStep],
     columns: Sequence[MatrixColumn],
     rows: FamilyRows,
@@ -60,7 +60,7 @@ def forms_of(
             form = _categorical_form(
                 "category", column, pandas_categories[name]
             ) | _category_options(column_readers, name)
-            remarks.append(unknown_categories_remark(column, form["texts"], rows))
+            remarks.append(unknown_categories_warning(column, form["texts"], rows))
         elif name in categories_by_name:
             column, form = _convert_encoder_input(
                 column, categories_by_name[name], column_readers, rows
@@ -69,7 +69,7 @@ def forms_of(
                 categories_by_name[name].dtype != np.float32
             ):  # float32 categories match only after rounding
                 categories = (form or {}).get("texts", categories_by_name[name].tolist())
-                remarks.append(unknown_categories_remark(column, categories, rows))
+                remarks.append(unknown_categories_warning(column, categories, rows))
             if len({each is None for each in categories_by_name[name] if _is_missing(each)}) > 1:
                 remarks.append(
                     f"the model distinguishes None from NaN in {name}; missing values are passed "
@@ -96,7 +96,7 @@ def encoder_categories(readers: Sequence[InputStep]) -> dict[str, Any]:
     """Returns each column's encoder categories, including None or NaN if seen in training."""
     by_column: dict[str, Any] = {}
     for reader in readers:
-        for name, categories in _encoders(reader):
+        for name, categories in _step_categories(reader):
             if name in by_column:
                 new = [each for each in categories.tolist() if each not in by_column[name].tolist()]
                 categories = np.append(by_column[name], np.array(new, categories.dtype))
@@ -105,7 +105,7 @@ def encoder_categories(readers: Sequence[InputStep]) -> dict[str, Any]:
     return by_column
 
 
-def notable_values(readers: Sequence[InputStep]) -> dict[str, list[Any]]:
+def special_values(readers: Sequence[InputStep]) -> dict[str, list[Any]]:
     """Returns each column's special values: categories and missing-value markers."""
     values = defaultdict[str, list[Any]](list)
     for name, categories in encoder_categories(readers).items():
@@ -123,8 +123,8 @@ def split_thresholds(readers: Sequence[InputStep]) -> dict[str, list[float]]:
     """Returns the tree split thresholds, keyed by column name."""
     thresholds = defaultdict(list)
     for reader in readers:
-        for index, threshold in _splits(reader):
-            if name := _name(reader, index):
+        for index, threshold in _tree_splits(reader):
+            if name := _input_name(reader, index):
                 thresholds[name].append(threshold)
     return thresholds
 
@@ -140,7 +140,7 @@ def quantile_levels(estimator: Any) -> list[float]:
     if library == "lightgbm":
         return lightgbm_files.quantile_levels(lightgbm_text(estimator))
     if library == "xgboost":
-        return xgboost_files.quantile_levels(_learner(estimator))
+        return xgboost_files.quantile_levels(_xgboost_learner(estimator))
     if type(estimator).__module__.startswith("catboost."):
         return _catboost_levels(estimator.get_all_params().get("loss_function", ""))
     is_linear = type(estimator).__name__ == "QuantileRegressor"
@@ -158,25 +158,25 @@ def _catboost_levels(loss: str) -> list[float]:
     return [float(level) for level in alpha[1].split(",")] if alpha else [0.5]
 
 
-def _splits(reader: InputStep) -> Iterator[tuple[int, float]]:
+def _tree_splits(reader: InputStep) -> Iterator[tuple[int, float]]:
     step = reader.step
     if reader.library == "lightgbm":
         for index, values in lightgbm_files.split_thresholds(lightgbm_text(step)).items():
             yield from ((index, value) for value in values.tolist())
     elif reader.library == "xgboost":
-        for tree in xgboost_files.trees_of(_learner(step)).get("trees", ()):
+        for tree in xgboost_files.trees_of(_xgboost_learner(step)).get("trees", ()):
             splits = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
-            yield from _pairs(tree["split_indices"][splits], tree["split_conditions"][splits])
+            yield from _split_pairs(tree["split_indices"][splits], tree["split_conditions"][splits])
     elif hasattr(step, "tree_"):
         splits = step.tree_.feature >= 0
-        yield from _pairs(step.tree_.feature[splits], step.tree_.threshold[splits])
+        yield from _split_pairs(step.tree_.feature[splits], step.tree_.threshold[splits])
     elif getattr(step, "is_categorical_", True) is None:  # else it has reordered its inputs
         for tree in (tree for trees in getattr(step, "_predictors", ()) for tree in trees):
             splits = tree.nodes[tree.nodes["is_leaf"] == 0]
-            yield from _pairs(splits["feature_idx"], splits["num_threshold"])
+            yield from _split_pairs(splits["feature_idx"], splits["num_threshold"])
 
 
-def _pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
+def _split_pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
     return zip(indexes.tolist(), thresholds.tolist(), strict=True)
 
 
@@ -190,15 +190,15 @@ def xgboost_booster(model: Any) -> Any:
     return model.get_booster() if hasattr(model, "get_booster") else model
 
 
-def _learner(model: Any) -> Any:
+def _xgboost_learner(model: Any) -> Any:
     return read_ubjson(bytes(xgboost_booster(model).save_raw("ubj")))["learner"]
 
 
-def _name(reader: InputStep, index: int) -> str | None:
+def _input_name(reader: InputStep, index: int) -> str | None:
     return reader.names[index] if index < len(reader.names) else None
 
 
-def _encoders(reader: InputStep) -> Iterator[tuple[str | None, Any]]:
+def _step_categories(reader: InputStep) -> Iterator[tuple[str | None, Any]]:
     step = reader.step
     if reader.library != "sklearn":
         return
@@ -207,7 +207,7 @@ def _encoders(reader: InputStep) -> Iterator[tuple[str | None, Any]]:
         indexes = np.flatnonzero(step.is_categorical_).tolist()
         step = step._preprocessor.named_transformers_["encoder"]
     for index, categories in zip(indexes, getattr(step, "categories_", ()), strict=False):
-        yield _name(reader, index), categories
+        yield _input_name(reader, index), categories
 
 
 def _pandas_categories(
@@ -216,7 +216,7 @@ def _pandas_categories(
     """Yields each pandas categorical column seen by XGBoost or LightGBM, with its categories."""
 
     def column(index: int) -> MatrixColumn | None:
-        return columns.get(_name(reader, index) or "")
+        return columns.get(_input_name(reader, index) or "")
 
     def distinct_values(index: int) -> list[Any]:
         input_column = column(index)
@@ -228,16 +228,18 @@ def _pandas_categories(
         count = len(lightgbm_files.field(text, "feature_names"))
         stored = lightgbm_files.stored_categories(text, [*map(column, range(count))], rows)
     elif reader.library == "xgboost":
-        learner = _learner(reader.step)
+        learner = _xgboost_learner(reader.step)
         stored = xgboost_files.stored_categories(learner, distinct_values)
         for index in xgboost_files.category_splits(learner) - stored.keys():
-            if (name := _name(reader, index)) and learner.get("feature_names"):
+            if (name := _input_name(reader, index)) and learner.get("feature_names"):
                 raise BadInput(
                     f"the model splits {name} by category, but does not store the category names",
                     "Fit it on pandas categories with XGBoost 3.1 or later, which saves their "
                     "names.",
                 )
-    return ((name, values) for index, values in stored.items() if (name := _name(reader, index)))
+    return (
+        (name, values) for index, values in stored.items() if (name := _input_name(reader, index))
+    )
 
 
 def _category_options(readers: Sequence[InputStep], name: str) -> Form:
@@ -248,7 +250,7 @@ def _category_options(readers: Sequence[InputStep], name: str) -> Form:
             ranges = lightgbm_files.field(lightgbm_text(reader.step), "feature_infos")
             options["ordered"] = ranges[reader.names.index(name)].startswith("[")
         elif reader.library == "xgboost":
-            learner, index = _learner(reader.step), reader.names.index(name)
+            learner, index = _xgboost_learner(reader.step), reader.names.index(name)
             options["category_dtype"] = xgboost_files.category_dtype(learner, index)
     return options
 

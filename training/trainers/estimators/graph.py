@@ -46,7 +46,7 @@ class Graph:
     columns: Mapping[str, Sequence[str] | None]
 
 
-def graph_of(
+def pipeline_to_graph(
     pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
 ) -> Graph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
@@ -64,7 +64,7 @@ def graph_of(
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
         model = convert_to_onnx(_without_names(pipeline), len(names))
         return Graph(model.SerializeToString(), dict.fromkeys(names))
-    parts = [*_parts(steps[0], frame, texts, cast_frame)]
+    parts = [*_transformer_parts(steps[0], frame, texts, cast_frame)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
     builder = _GraphBuilder(len(positions))
@@ -109,7 +109,7 @@ class _TransformerPart:
     tables: Sequence[Floats] = ()
 
 
-def _parts(
+def _transformer_parts(
     columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
 ) -> Iterator[_TransformerPart]:
     weights = columns.transformer_weights or {}
@@ -128,7 +128,7 @@ def _parts(
         elif isinstance(transformer, str):  # passthrough
             yield _TransformerPart(names, None, len(names))
         else:
-            sample = _dense(transformer.transform(cast_frame(frame[names].iloc[:1])))
+            sample = _to_dense(transformer.transform(cast_frame(frame[names].iloc[:1])))
             yield _TransformerPart(names, transformer, sample.shape[1])
 
 
@@ -155,7 +155,7 @@ def _lookup_tables(
         rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
-            tables.append(_dense(transformer.transform(cast_frame(rows)[selector])))
+            tables.append(_to_dense(transformer.transform(cast_frame(rows)[selector])))
         except (ValueError, TypeError) as error:
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
         unseen, tables[-1] = np.split(tables[-1], [len(probes)])
@@ -182,7 +182,7 @@ def _unseen_variants(texts: Sequence[str]) -> list[str]:
     return [text for text in dict.fromkeys(variants) if text not in vocabulary]
 
 
-def _dense(values: Any) -> Floats:
+def _to_dense(values: Any) -> Floats:
     array = values.toarray() if hasattr(values, "toarray") else np.asarray(values, np.float64)
     return array.reshape(len(array), -1)
 
@@ -202,10 +202,12 @@ class _GraphBuilder:
         """Adds the nodes that apply a transformer to the given matrix columns."""
         self.width += part.width
         if part.tables:
-            self._look_up(part.tables, places)
+            self._add_lookups(part.tables, places)
             return
-        inputs = self._node("Gather", _MATRIX, self._constant(np.array(places, np.int64)), axis=1)
-        values = self._node("Cast", inputs, to=TensorProto.DOUBLE)  # as scikit-learn computes
+        inputs = self._add_node(
+            "Gather", _MATRIX, self._add_constant(np.array(places, np.int64)), axis=1
+        )
+        values = self._add_node("Cast", inputs, to=TensorProto.DOUBLE)  # as scikit-learn computes
         steps = [step for _, step in getattr(part.transformer, "steps", [("", part.transformer)])]
         for step in steps:
             if step is not None and step != "passthrough":
@@ -217,8 +219,8 @@ class _GraphBuilder:
         if type(transformer).__name__ == "SimpleImputer" and not transformer.add_indicator:
             fill_values = transformer.statistics_.astype(np.float64)
             if not np.isnan(fill_values).any() and np.isnan(transformer.missing_values):
-                missing = self._node("IsNaN", values)
-                return self._node("Where", missing, self._constant(fill_values), values)
+                missing = self._add_node("IsNaN", values)
+                return self._add_node("Where", missing, self._add_constant(fill_values), values)
         model = convert_to_onnx(transformer, transformer.n_features_in_, is_exact=True)
         model = compose.add_prefix(model, f"part{len(self._graphs)}_")
         self._graphs.append(model.graph)
@@ -250,30 +252,30 @@ class _GraphBuilder:
         onnx.checker.check_model(model)
         return bytes(model.SerializeToString())
 
-    def _look_up(self, tables: Sequence[Floats], positions: Sequence[int]) -> None:
+    def _add_lookups(self, tables: Sequence[Floats], positions: Sequence[int]) -> None:
         lookups = []
         for table, position in zip(tables, positions, strict=True):
             if table.size > _MAX_CELLS:
                 raise NotConvertible(f"it makes {table.size:,} numbers of texts")
-            code = self._node(
-                "Gather", _MATRIX, self._constant(np.array(position, np.int64)), axis=1
+            code = self._add_node(
+                "Gather", _MATRIX, self._add_constant(np.array(position, np.int64)), axis=1
             )
-            missing = self._constant(np.array(len(table) - 1, np.float32))
-            filled_code = self._node("Where", self._node("IsNaN", code), missing, code)
-            index = self._node("Cast", filled_code, to=TensorProto.INT64)
-            rows = self._constant(table)
-            lookups.append(self._node("Gather", rows, index, axis=0))
+            missing = self._add_constant(np.array(len(table) - 1, np.float32))
+            filled_code = self._add_node("Where", self._add_node("IsNaN", code), missing, code)
+            index = self._add_node("Cast", filled_code, to=TensorProto.INT64)
+            rows = self._add_constant(table)
+            lookups.append(self._add_node("Gather", rows, index, axis=0))
         total = lookups[0]
         for lookup in lookups[1:]:
-            total = self._node("Add", total, lookup)
+            total = self._add_node("Add", total, lookup)
         self._outputs.append(total)
 
-    def _constant(self, values: Any) -> str:
+    def _add_constant(self, values: Any) -> str:
         name = f"constant{len(self._constants)}"
         self._constants.append(numpy_helper.from_array(values, name))
         return name
 
-    def _node(self, operator: str, *inputs: str, **attributes: Any) -> str:
+    def _add_node(self, operator: str, *inputs: str, **attributes: Any) -> str:
         name = f"value{len(self._nodes)}"
         self._nodes.append(helper.make_node(operator, list(inputs), [name], **attributes))
         return name

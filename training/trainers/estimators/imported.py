@@ -17,35 +17,35 @@ from tondo.training.package.class_matching import confirm_match, match_classes
 from tondo.training.package.columns import MatrixColumn, compile_table
 from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
-from tondo.training.package.input_remarks import position_remark
+from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.intake import KINDS, ExternalModel, ImportSpec, verify_model_file
 from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.mlflow import MlflowSettings
-from tondo.training.package.output_matching import levels_remark, outputs_remark
+from tondo.training.package.output_matching import levels_warning, outputs_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.trainers.estimators.forms import (
     encoder_categories,
-    forms_of,
+    infer_input_forms,
     lightgbm_text,
     quantile_levels,
     xgboost_booster,
 )
-from tondo.training.trainers.estimators.opaque import find_custom_code, why_opaque
+from tondo.training.trainers.estimators.opaque import conversion_blocker, find_custom_code
 from tondo.training.trainers.estimators.readers import (
     InputStep,
+    find_input_steps,
     input_names_of,
-    readers_of,
     used_names,
 )
 from tondo.training.trainers.estimators.reference import ReferenceEstimator
-from tondo.training.trainers.estimators.spellings import spelling_remarks
+from tondo.training.trainers.estimators.spellings import input_format_remarks
 from tondo.training.trainers.given import (
     MEDIAN,
     ImportOptions,
     check_levels,
     family_rows,
-    file_model,
+    import_native_model,
 )
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.sklearn import EstimatorUsage, check_probabilities, convert_estimator
@@ -63,30 +63,32 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
     used_columns = used_names(estimator, names) if names else []
-    is_array = not names and _reads_texts_by_position(estimator, dataset)
+    is_array = not names and _expects_object_array(estimator, dataset)
     if is_array:
         names = used_columns = [column.name for column in dataset.columns]
     dataset = select_inputs(dataset, used_columns, _input_count(estimator))
     if is_booster and library == "xgboost":  # a raw booster cannot read data frames
-        if reason := why_opaque(estimator, {}):
+        if reason := conversion_blocker(estimator, {}):
             raise BadInput(reason, "Wrap the model in a custom class (see custom_model).")
         return _to_native_model(estimator, library, dataset, options, ())
     if library == "lightgbm":
         settings = estimator.params if is_booster else vars(estimator)
         check_objective(settings.get("objective"), dataset.answer)
-    classes = _classes(estimator, dataset, is_booster=is_booster)
+    classes = _estimator_classes(estimator, dataset, is_booster=is_booster)
     match = match_classes(classes, dataset.answer, options.classes)
-    readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
+    readers = find_input_steps(estimator, names or [column.name for column in dataset.inputs])
     dtype = "object" if is_array else "float64"
     usage = EstimatorUsage(bool(names), match.indexes if match else None, readers, dtype=dtype)
     to_native = partial(_to_native_model, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
-        forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
+        forms = infer_input_forms(
+            readers, dataset.inputs, family_rows(dataset), options.logged.types
+        )
         dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
         usage = replace(usage, forms=forms.by_name)
     if (is_array or not names) and not options.logged.columns:
-        remarks.append(position_remark(dataset.plan, dataset.inputs))
+        remarks.append(position_warning(dataset.plan, dataset.inputs))
     is_native = library in ("lightgbm", "xgboost")
     fitted = convert_estimator(estimator, dataset, usage, to_native if is_native else None)
     assert fitted.expected is not None
@@ -95,13 +97,13 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
         if next(find_custom_code(estimator), None) is not None:
             encoded = {name for name, form in usage.forms.items() if "texts" in form}
             encoded.update(encoder_categories(readers))
-            reference = _reference(estimator, usage)
-            remarks += spelling_remarks(reference, dataset, fitted.columns, encoded)
+            reference = _reference_estimator(estimator, usage)
+            remarks += input_format_remarks(reference, dataset, fitted.columns, encoded)
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
     if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark((), dataset.answer))
     if not levels:
-        remarks.append(levels_remark(options.logged.outputs, dataset.answer))
+        remarks.append(levels_warning(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
         remarks.append(f"--fill {options.fill} has no effect: it applies only to ONNX files")
     remarks = [remark for remark in remarks if remark not in fitted.remark]
@@ -128,7 +130,7 @@ def _check_integers(
     rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
     if not floats or rows.empty:
         return
-    reference = _reference(estimator, usage)
+    reference = _reference_estimator(estimator, usage)
     expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
     if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
@@ -138,7 +140,7 @@ def _check_integers(
         )
 
 
-def _reference(estimator: Any, usage: EstimatorUsage) -> ReferenceEstimator:
+def _reference_estimator(estimator: Any, usage: EstimatorUsage) -> ReferenceEstimator:
     """Wraps an estimator with named columns as a reference for comparisons."""
     classes = None if usage.classes is None else list(usage.classes)
     spec = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
@@ -177,10 +179,10 @@ def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
     return dataset.reading(columns, lambda part: prepare(part.table))
 
 
-def _reads_texts_by_position(estimator: Any, dataset: Dataset) -> bool:
+def _expects_object_array(estimator: Any, dataset: Dataset) -> bool:
     """Whether the estimator was fitted on an unnamed array of all columns, including strings."""
     names = [column.name for column in dataset.columns]
-    categories = encoder_categories(readers_of(estimator, names)).values()
+    categories = encoder_categories(find_input_steps(estimator, names)).values()
     has_texts = any(isinstance(each, str) for values in categories for each in values)
     return has_texts and _input_count(estimator) == len(names)
 
@@ -193,7 +195,7 @@ def _input_count(estimator: Any) -> int | None:
     return getattr(estimator, "n_features_in_", None) or len(input_names_of(estimator)) or None
 
 
-def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:
+def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:
     """Returns the estimator's classes. Raises BadInput if required probabilities are missing."""
     if dataset.answer.kind not in ("probability", "classes"):
         return []
@@ -230,7 +232,7 @@ def _to_native_model(
                 booster.set_attr(best_iteration=None)
             booster.save_model(file)
         dataset, options = replace(dataset, columns=dataset.inputs), replace(options, fill="")
-        return file_model(file, dataset, options, classes=classes, load=load_in_process)
+        return import_native_model(file, dataset, options, classes=classes, load=load_in_process)
 
 
 def load_in_process(file: Path, expected: ImportSpec) -> ExternalModel:

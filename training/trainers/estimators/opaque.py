@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 _LIBRARIES = ("lightgbm", "sklearn", "xgboost")
-_ONLY_FOR_FITTING = frozenset({
+_FIT_ONLY_ATTRIBUTES = frozenset({
     "_class_weight", "_fobj", "_objective", "_scorer", "callbacks", "cv", "eval_metric",
     "feature_name_combiner", "objective", "param_distributions", "param_grid", "cv_results_",
     "refit", "score_func", "scorer_", "scoring", "transformers",
@@ -33,7 +33,7 @@ def trust_probes(is_trusting: bool) -> Iterator[None]:
         _TRUSTS_PROBES.reset(token)
 
 
-def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str:
+def conversion_blocker(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str:
     """Returns the reason that an estimator cannot be safely converted, or "" if it can.
 
     ``text_steps`` holds the transformers that lookup tables would replace, with their column
@@ -72,7 +72,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
             yield value
         elif package in _LIBRARIES:
             attributes = getattr(value, "__dict__", {})
-            pending += [v for name, v in attributes.items() if name not in _ONLY_FOR_FITTING]
+            pending += [v for name, v in attributes.items() if name not in _FIT_ONLY_ATTRIBUTES]
 
 
 def _is_lookup(transformer: Any, columns: int) -> bool:

@@ -33,7 +33,7 @@ LOAD_SECONDS, CONVERSION_SECONDS = 60, 900
 _MEMORY_FACTOR = 20
 """Extra memory allowed for a conversion, as a multiple of the file and dataset size."""
 _ROWS, _MODEL = "rows", "model"
-_HINT = "Check that joblib.load returns a model that can predict. Nothing was registered."
+_DEFAULT_HINT = "Check that joblib.load returns a model that can predict. Nothing was registered."
 
 
 def is_pickle(file: Path) -> bool:
@@ -55,7 +55,7 @@ def import_pickle(
     )
     with TemporaryDirectory(prefix="tondo-pickle-") as work_dir:
         folder = Path(work_dir)
-        _write(folder / _ROWS, (dataset, options or ImportOptions()))
+        _save_value(folder / _ROWS, (dataset, options or ImportOptions()))
         arguments = str(file.absolute()), work_dir, str(load_seconds), f"{memory / 1e9:.1f} GB"
         try:
             report = ask_child(
@@ -63,18 +63,18 @@ def import_pickle(
             )
         except StepTimedOut:
             message = f"{file.name} did not load within the time limit of {load_seconds} s"
-            raise BadInput(message, _HINT) from None
+            raise BadInput(message, _DEFAULT_HINT) from None
         except Unfinished as error:
             raise Unfinished(f"{file.name} could not be read: {error.what}", error.hint) from None
         except DamagedData as error:
             message = f"{file.name} could not be imported: {error.what}"
-            raise BadInput(message, error.hint or _HINT) from None
+            raise BadInput(message, error.hint or _DEFAULT_HINT) from None
         if report:
             failure = ChildFailure.decode(report)
             raise BadInput(failure.what, failure.hint)
         if not (folder / _MODEL).exists():
-            raise BadInput(f"{file.name} terminated the process that was loading it", _HINT)
-        fitted: FittedModel = _read(folder / _MODEL)
+            raise BadInput(f"{file.name} terminated the process that was loading it", _DEFAULT_HINT)
+        fitted: FittedModel = _load_value(folder / _MODEL)
         return fitted
 
 
@@ -85,18 +85,20 @@ def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
     """
     del sys.modules["sklearn"]  # unblock the import, which other child processes do not need
     file, folder = Path(path), Path(work_dir)
-    dataset, options = _read(folder / _ROWS)
+    dataset, options = _load_value(folder / _ROWS)
     try:
-        _write(folder / _MODEL, unpickled_model(file, dataset, options, int(load_seconds)))
+        _save_value(
+            folder / _MODEL, import_pickle_in_process(file, dataset, options, int(load_seconds))
+        )
     except TondoError as error:
-        return ChildFailure(error.what, error.hint or _HINT).encode()
+        return ChildFailure(error.what, error.hint or _DEFAULT_HINT).encode()
     except MemoryError:
         message = f"{file.name} needs more memory than the limit of {memory}"
         return ChildFailure(message, "Import a smaller model. Nothing was registered.").encode()
     return b""
 
 
-def unpickled_model(
+def import_pickle_in_process(
     file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
 ) -> FittedModel:
     """Loads and imports a pickle in the current process.
@@ -176,12 +178,12 @@ def _check_fitted(file: Path, estimator: Any) -> None:
         raise BadInput(message, "Call fit before saving the model.") from None
 
 
-def _write(folder: Path, value: Any) -> None:
+def _save_value(folder: Path, value: Any) -> None:
     folder.mkdir()
     data = ValueWriter(folder).data(value)
     (folder / "value.json").write_bytes(orjson.dumps(data))
 
 
-def _read(folder: Path) -> Any:
+def _load_value(folder: Path) -> Any:
     data = orjson.loads((folder / "value.json").read_bytes())
     return read_value(data, folder, folder / "packages")

@@ -12,7 +12,7 @@ from tondo.features.values.dtypes import DType
 from tondo.training.package.columns import NUMERIC, TEXT
 
 UNSEEN = "a text that the model has not seen"
-_ROWS = 64
+_ROWS_PER_PROBE = 64
 """The approximate number of rows per probe. Values are repeated across rows to reach it."""
 _MAX_THRESHOLDS = 128
 _MIXED_ROWS, _MISSING_FRACTION = 256, 0.2
@@ -46,7 +46,7 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
     random = np.random.default_rng(0)
 
     def vary(name: str, values: Sequence[Any]) -> Any:
-        repeated = [*values] * max(1, _ROWS // len(values))
+        repeated = [*values] * max(1, _ROWS_PER_PROBE // len(values))
         rows = frame.iloc[random.integers(0, len(frame), len(repeated))].reset_index(drop=True)
         rows[name] = np.array(repeated, np.float64 if columns[name].dtype in NUMERIC else object)
         return rows
@@ -60,7 +60,7 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
             yield Probe(f"an unseen {name}", vary(name, [UNSEEN, ""]))
         elif column.dtype in NUMERIC:
             yield Probe(
-                f"other values of {name}", vary(name, _ordinary_values(column, frame[name]))
+                f"other values of {name}", vary(name, _in_range_values(column, frame[name]))
             )
             if column.dtype != "bool":
                 yield Probe(
@@ -74,7 +74,7 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
     yield Probe("rows with several missing values", mixed)
 
 
-def _ordinary_values(column: ProbedColumn, values: Any) -> list[float]:
+def _in_range_values(column: ProbedColumn, values: Any) -> list[float]:
     """Returns in-range test values: known values, and values on both sides of each threshold."""
     if column.dtype == "bool":
         return [0.0, 1.0]

@@ -50,7 +50,7 @@ def input_names_of(estimator: Any) -> list[str]:
         return list(estimator.feature_names_ or ())
     if library == "statsmodels":
         return _statsmodels_names(getattr(estimator, "model", estimator))
-    for step in _steps(estimator) or _inner_estimators(estimator)[:1]:
+    for step in _pipeline_steps(estimator) or _inner_estimators(estimator)[:1]:
         # A first step like "passthrough" does not record its inputs, but the next one does.
         if (names := input_names_of(step)) or hasattr(step, "n_features_in_"):
             return names
@@ -72,7 +72,9 @@ def _statsmodels_names(model: Any) -> list[str]:
 
 def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
     """Returns the columns that the estimator uses, often a subset of its training columns."""
-    inner = getattr(estimator, "best_estimator_", None) or next(iter(_steps(estimator)), None)
+    inner = getattr(estimator, "best_estimator_", None) or next(
+        iter(_pipeline_steps(estimator)), None
+    )
     if inner is not None:
         return used_names(inner, names)
     if not hasattr(estimator, "transformers_"):
@@ -86,10 +88,10 @@ def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
 
 def selected_names(selected: Any, all_names: Sequence[str]) -> list[str]:
     """Resolves a column selector (names, indexes, a mask or a slice) to column names."""
-    return [all_names[index] for index in _indexes(selected, all_names, len(all_names))]
+    return [all_names[index] for index in _selector_indexes(selected, all_names, len(all_names))]
 
 
-def readers_of(estimator: Any, names: Names) -> list[InputStep]:
+def find_input_steps(estimator: Any, names: Names) -> list[InputStep]:
     """Returns the steps that read any of the named columns, in pipeline order."""
     readers: list[InputStep] = []
     _visit(estimator, names, readers)
@@ -122,7 +124,7 @@ def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
         return []
     if step is None or _is_keyword(step, "passthrough"):
         return names
-    if steps := _steps(step):
+    if steps := _pipeline_steps(step):
         return _visit_steps(steps, names, readers)
     if hasattr(step, "transformers_"):
         return [*_visit_columns(step, names, readers)]
@@ -148,13 +150,13 @@ def _visit_steps(steps: Sequence[Any], names: Names, readers: list[InputStep]) -
 def _visit_columns(columns: Any, names: Names, readers: list[InputStep]) -> Iterator[str | None]:
     all_names = [str(name) for name in getattr(columns, "feature_names_in_", ())]
     for label, step, selected in columns.transformers_:
-        indexes = _indexes(selected, all_names, columns.n_features_in_)
+        indexes = _selector_indexes(selected, all_names, columns.n_features_in_)
         outputs = _visit(step, [names[i] if i < len(names) else None for i in indexes], readers)
         span = columns.output_indices_[label]
         yield from [*outputs, *[None] * (span.stop - span.start)][: span.stop - span.start]
 
 
-def _indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
+def _selector_indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
     if isinstance(selected, slice):
         start, stop = selected.start, selected.stop
         start = all_names.index(start) if isinstance(start, str) else start
@@ -166,7 +168,7 @@ def _indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
     return list(np.arange(count)[selectors].tolist())
 
 
-def _steps(estimator: Any) -> list[Any]:
+def _pipeline_steps(estimator: Any) -> list[Any]:
     return [step for _, step in getattr(estimator, "steps", ())]
 
 

@@ -55,7 +55,7 @@ class ReferenceEstimator:
             raise NoAnswer(reason(error)) from error
 
 
-def check_equal(
+def verify_conversion(
     fitted: FittedModel,
     reference: ReferenceEstimator,
     dataset: Dataset,
@@ -73,7 +73,7 @@ def check_equal(
         file.write_bytes(fitted.model)
         check_structure(fitted.framework, file, len(input_names(fitted.columns)))
         runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
-    scale = _scale(expected, dataset.answer)
+    scale = _comparison_scale(expected, dataset.answer)
 
     def compare(matrix: Any, baseline: Floats, rows: str) -> None:
         if len(matrix):
@@ -85,11 +85,11 @@ def check_equal(
         baseline = _predict_probe(reference, probe)
         if baseline is not None:
             is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)
-            matrix = _matrix(fitted.columns, probe.rows)[is_finite]
+            matrix = _to_matrix(fitted.columns, probe.rows)[is_finite]
             compare(matrix, baseline[is_finite], probe.about)
 
 
-def _scale(expected: Floats, answer: Answer) -> Floats | float:
+def _comparison_scale(expected: Floats, answer: Answer) -> Floats | float:
     """Returns the scale at which each output is compared.
 
     The tolerance is absolute for scores below 1, so it would accept any output for a label whose
@@ -132,12 +132,12 @@ def _compare(
         )
 
 
-def _matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:
-    values = [pa.array(rows[c.name].to_numpy(), _type(c), from_pandas=True) for c in columns]
+def _to_matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:
+    values = [pa.array(rows[c.name].to_numpy(), _arrow_type(c), from_pandas=True) for c in columns]
     return narrowed(matrix_of_columns(columns, values))
 
 
-def _type(column: MatrixColumn) -> pa.DataType:
+def _arrow_type(column: MatrixColumn) -> pa.DataType:
     if column.length is not None:
         return pa.list_(pa.float64())
     return pa.float64() if column.categories is None else pa.string()

@@ -18,9 +18,9 @@ from tondo.features.errors import BadInput
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_texts, as_type
-from tondo.training.package.input_remarks import position_remark
+from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.own_code import saved as served
-from tondo.training.package.own_code.rounding import rounded_in_rows, rounding_remark
+from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import files_in
 from tondo.training.trainers.given import family_rows
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
 _TRANSFORMERS_FLAVOR = "transformers"
-_MEMORY, _TIME_LIMIT = 8_000_000_000, 30 * SECOND
+_MEMORY_LIMIT_BYTES, _TIME_LIMIT = 8_000_000_000, 30 * SECOND
 _DTYPES = {
     "boolean": "bool",
     "integer": "int32",
@@ -54,11 +54,11 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             class_name, model_dataset, remark = "Labels", _select_text_column(dataset), ""
         else:
             class_name = "Saved"
-            model_dataset, remark = _with_signature(mlmodel, dataset, select)
+            model_dataset, remark = _apply_signature(mlmodel, dataset, select)
         requirements = (folder / "requirements.txt").read_text().splitlines()
         spec = {
             "class": f"saved:{class_name}",
-            "memory": _MEMORY,
+            "memory": _MEMORY_LIMIT_BYTES,
             "paths": ["."],
             "requirements": [line for line in requirements if line and line[0] not in "#-"],
             "time_limit": _TIME_LIMIT,
@@ -90,7 +90,7 @@ def _select_text_column(dataset: Dataset) -> Dataset:
     return replace(dataset, inputs=texts)
 
 
-def _with_signature(
+def _apply_signature(
     mlmodel: Mapping[str, Any], dataset: Dataset, select: InputSelector
 ) -> tuple[Dataset, str]:
     """Selects and casts inputs to match the MLflow signature. Returns the dataset and a warning."""
@@ -103,9 +103,9 @@ def _with_signature(
         width = max(shape[-1], 0) if len(shape) > 1 else 1
         names, count = tensor_columns(tensor, width, dataset.inputs), width or None
     dataset, rows = select(dataset, names, count), family_rows(dataset)
-    remark = "" if names else position_remark(dataset.plan, dataset.inputs, tensor)
+    remark = "" if names else position_warning(dataset.plan, dataset.inputs, tensor)
     if not specs:
-        rounding = rounding_remark(rounded_in_rows(dataset.inputs, rows))
+        rounding = rounding_warning(lossy_sample_columns(dataset.inputs, rows))
         return dataset, "; ".join(filter(None, (remark, rounding)))
     pairs = zip(
         dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True

@@ -31,13 +31,13 @@ from tondo.training.trainers.estimators.reference import NoAnswer, ReferenceEsti
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_ROWS, _VALUES, _TIMEOUT_S = 48, 12, 30
+_SAMPLE_ROWS, _SAMPLE_VALUES, _TIMEOUT_S = 48, 12, 30
 _DUMMY_VALUES = (98_761, 98_767)
-_WIDTHS = range(2, 11)
+_PADDING_WIDTHS = range(2, 11)
 
 
 @dataclass(frozen=True, slots=True)
-class _Spelling:
+class _ValueFormat:
     """A candidate column conversion. ``source`` is its code, with ``{0}`` for the column."""
 
     source: str
@@ -45,7 +45,7 @@ class _Spelling:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Probe:
+class _ColumnProbe:
     """Tests an estimator by substituting values into column ``name`` of sample rows."""
 
     reference: ReferenceEstimator
@@ -69,17 +69,19 @@ class _Probe:
     ) -> set[int]:
         """Returns the indexes of the values that the estimator recognizes. Raises NoAnswer."""
         predictions = self.answers(values, is_respelled=is_respelled)
-        if all(_is_same(each, predictions[0]) for each in predictions):
+        if all(_all_close(each, predictions[0]) for each in predictions):
             return set()
         if dummies:
             with suppress(NoAnswer):  # the estimator rejects unknown values
                 unknown, other = self.answers(dummies, is_respelled=is_respelled)
-                if _is_same(unknown, other):
-                    return {i for i, each in enumerate(predictions) if not _is_same(each, unknown)}
+                if _all_close(unknown, other):
+                    return {
+                        i for i, each in enumerate(predictions) if not _all_close(each, unknown)
+                    }
         return set(range(len(values)))
 
 
-def spelling_remarks(
+def input_format_remarks(
     reference: ReferenceEstimator,
     dataset: Dataset,
     served: Sequence[MatrixColumn],
@@ -91,7 +93,7 @@ def spelling_remarks(
     categories are known. Raises BadInput if the estimator expects a different format.
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
-    sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
+    sample = table.take(np.arange(0, len(table), 1 + len(table) // _SAMPLE_ROWS))
     rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _TIMEOUT_S
     ignored, skipped, fixes = [], [], {}
     for column in dataset.inputs:
@@ -103,10 +105,10 @@ def spelling_remarks(
             continue
         if len(values := _sample_values(family.values(column))) < 2:
             continue
-        probe = _Probe(reference, rows, name)
+        probe = _ColumnProbe(reference, rows, name)
         with suppress(NoAnswer):
             recognized = probe.known(values, _dummy_values(dtype))
-            if spelling := _better_spelling(probe, dtype, values, recognized):
+            if spelling := _find_better_format(probe, dtype, values, recognized):
                 fixes[name] = spelling
             elif not recognized:
                 ignored.append(name)
@@ -114,7 +116,7 @@ def spelling_remarks(
         raise BadInput(
             f"the model ignores values of {join_names(fixes)} in the family's format, but "
             "recognizes them in a different format",
-            _hint(dataset.inputs, fixes),
+            _columns_hint(dataset.inputs, fixes),
         )
     if ignored:
         yield (
@@ -128,8 +130,8 @@ def spelling_remarks(
 def _sample_values(values: pa.Array) -> list[Any]:
     """Returns a column's most frequent values plus an evenly spaced sample of its range."""
     counts = Counter(each for each in values.drop_null().to_pylist() if each == each)
-    ordered, frequent = sorted(counts), dict(counts.most_common(_VALUES))
-    return sorted({*frequent, *ordered[:: 1 + len(ordered) // _VALUES], *ordered[-1:]})
+    ordered, frequent = sorted(counts), dict(counts.most_common(_SAMPLE_VALUES))
+    return sorted({*frequent, *ordered[:: 1 + len(ordered) // _SAMPLE_VALUES], *ordered[-1:]})
 
 
 def _dummy_values(dtype: DType) -> list[Any]:
@@ -138,12 +140,12 @@ def _dummy_values(dtype: DType) -> list[Any]:
     return [*_DUMMY_VALUES] if dtype == "int" else []
 
 
-def _better_spelling(
-    probe: _Probe, dtype: DType, values: Sequence[Any], recognized: set[int]
-) -> _Spelling | None:
+def _find_better_format(
+    probe: _ColumnProbe, dtype: DType, values: Sequence[Any], recognized: set[int]
+) -> _ValueFormat | None:
     """Returns the conversion that yields the most recognized values, or None if none helps."""
     best, count, table = None, len(values), pa.table({"value": [*values, *_dummy_values(dtype)]})
-    for spelling in _spellings(dtype):
+    for spelling in _candidate_formats(dtype):
         if len(recognized) == count:
             break
         converted = compute_column(
@@ -160,24 +162,24 @@ def _better_spelling(
     return best
 
 
-def _spellings(dtype: DType) -> Iterator[_Spelling]:
+def _candidate_formats(dtype: DType) -> Iterator[_ValueFormat]:
     """Yields conversions to try. Strings come first: nulls turn ints and bools into floats."""
     if dtype == "float":
         return
     if dtype == TEXT:
-        yield _Spelling("{0}.lower()", Expr.lower)
-        yield _Spelling("{0}.upper()", Expr.upper)
-        yield _Spelling("{0}.strip()", Expr.strip)
+        yield _ValueFormat("{0}.lower()", Expr.lower)
+        yield _ValueFormat("{0}.upper()", Expr.upper)
+        yield _ValueFormat("{0}.strip()", Expr.strip)
     integer = "{0}" if dtype == "int" else "{0}.cast(int)"
     flag = "{0}" if dtype == "bool" else "{0}.cast(bool)"
-    yield _Spelling(f"{integer}.cast(str)", lambda x: x.cast(int).cast(str))
-    yield _Spelling("{0}.cast(float).cast(str)", lambda x: x.cast(float).cast(str))
+    yield _ValueFormat(f"{integer}.cast(str)", lambda x: x.cast(int).cast(str))
+    yield _ValueFormat("{0}.cast(float).cast(str)", lambda x: x.cast(float).cast(str))
     for yes, no in (("True", "False"), ("true", "false"), ("TRUE", "FALSE")):
         source = f'when({flag}).then("{yes}").when(~{flag}).then("{no}").otherwise(None)'
         if dtype != TEXT:
-            yield _Spelling(source, partial(_as_words, yes, no))
-    for width in _WIDTHS if dtype != "bool" else ():
-        yield _Spelling(
+            yield _ValueFormat(source, partial(_bool_to_string, yes, no))
+    for width in _PADDING_WIDTHS if dtype != "bool" else ():
+        yield _ValueFormat(
             f"when(({integer} >= 0) & ({integer} < {10**width}))"
             f".then(({integer} + {10**width}).cast(str).substring(1, {width}))"
             ".otherwise({0}.cast(str))",
@@ -185,10 +187,10 @@ def _spellings(dtype: DType) -> Iterator[_Spelling]:
         )
     for other in ("int", "float", "bool"):
         if other != dtype:
-            yield _Spelling(f"{{0}}.cast({other})", partial(Expr.cast, to=other))
+            yield _ValueFormat(f"{{0}}.cast({other})", partial(Expr.cast, to=other))
 
 
-def _as_words(yes: str, no: str, column: Expr) -> Expr:
+def _bool_to_string(yes: str, no: str, column: Expr) -> Expr:
     flag = column.cast(bool)
     return when(flag).then(yes).when(~flag).then(no).otherwise(None)
 
@@ -199,7 +201,7 @@ def _zero_pad(width: int, column: Expr) -> Expr:
     return when((number >= 0) & (number < limit)).then(padded).otherwise(column.cast(str))
 
 
-def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> str:
+def _columns_hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _ValueFormat]) -> str:
     """Builds a hint with a corrected ``columns=`` setting, which must list every input."""
     entries = []
     for column in columns:
@@ -212,5 +214,5 @@ def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> st
     return f"In model.py, import {imports} from tondo.features, and set columns={{{text}}}{suffix}"
 
 
-def _is_same(left: Floats, right: Floats) -> bool:
+def _all_close(left: Floats, right: Floats) -> bool:
     return bool(np.allclose(left, right, rtol=1e-6, atol=1e-12, equal_nan=True))

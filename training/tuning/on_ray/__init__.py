@@ -21,7 +21,7 @@ from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.on_ray.population import evolve
 from tondo.training.tuning.on_ray.trials import MEASURED, JournaledSearch
-from tondo.training.tuning.on_ray.workers import Workers, result_of, run_on_cluster
+from tondo.training.tuning.on_ray.workers import Workers, run_on_cluster, to_tune_result
 from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.trial import FAILED, Trial, Trials, rank_trials
 
@@ -74,7 +74,7 @@ def search(
         if workers := ports.workers(searcher.expected_seconds()):
             run_on_cluster(searcher, scheduler, task, folder, workers)
         else:
-            _run_next(searcher, scheduler, task)
+            _run_next_trial(searcher, scheduler, task)
     if not rank_trials(journal.trials, plan.metric):
         raise _no_results_error(journal.trials)
     return journal.trials
@@ -93,15 +93,15 @@ def _asha_scheduler(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler
     )
     for trial in trials.values():
         for rounds, value in trial.seen:
-            _decision(scheduler, replace(trial, rounds=rounds, seen=((rounds, value),)))
+            _scheduler_decision(scheduler, replace(trial, rounds=rounds, seen=((rounds, value),)))
     return scheduler
 
 
-def _decision(scheduler: TrialScheduler, trial: Trial) -> str:
+def _scheduler_decision(scheduler: TrialScheduler, trial: Trial) -> str:
     """Returns a scheduler's decision for a trial run outside Ray Tune, using a stub trial."""
     stub = SimpleNamespace(trial_id=trial.number)
     scheduler.on_trial_add(None, stub)
-    decision: str = scheduler.on_trial_result(None, stub, result_of(trial))
+    decision: str = scheduler.on_trial_result(None, stub, to_tune_result(trial))
     return decision
 
 
@@ -109,7 +109,7 @@ class _TrialStopped(BaseException):
     """Raised from a progress callback to stop a trial, like Ray Tune's SystemExit."""
 
 
-def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: SearchTask) -> None:
+def _run_next_trial(searcher: JournaledSearch, scheduler: TrialScheduler, task: SearchTask) -> None:
     """Runs the next trial in-process, calling the searcher and scheduler directly.
 
     Ray Tune adds more than half a second of overhead per trial.
@@ -119,8 +119,8 @@ def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: Search
         return
 
     def report(trial: Trial) -> None:
-        searcher.on_trial_result("here", result_of(trial))
-        if searcher.stop_all() or _decision(scheduler, trial) == TrialScheduler.STOP:
+        searcher.on_trial_result("here", to_tune_result(trial))
+        if searcher.stop_all() or _scheduler_decision(scheduler, trial) == TrialScheduler.STOP:
             raise _TrialStopped(trial)
 
     try:
@@ -129,7 +129,7 @@ def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: Search
         if searcher.stop_all():
             return
         trial = ended.args[0]
-    searcher.on_trial_complete("here", result_of(trial))
+    searcher.on_trial_complete("here", to_tune_result(trial))
 
 
 def _no_results_error(trials: Trials) -> TrainingError:

@@ -35,7 +35,7 @@ class Workers:
     own_disks: bool = False
 
 
-def result_of(trial: Trial) -> dict[str, Any]:
+def to_tune_result(trial: Trial) -> dict[str, Any]:
     """Converts a trial to a Ray Tune result. Fold reruns report 0 rounds to avoid pruning."""
     return {
         "trial": trial,
@@ -97,7 +97,7 @@ def search_trial(config: Mapping[str, Any], task: SearchTask, files: Sequence[Sh
     def report(trial: Trial) -> None:
         nonlocal meter
         usage, meter = meter.elapsed(), new_meter()
-        tune.report({**result_of(trial), "compute_time": usage})
+        tune.report({**to_tune_result(trial), "compute_time": usage})
 
     report(run_trial(task, Trial(**config), report))
 

@@ -25,7 +25,7 @@ from tondo.app.installation.settings import CONFIG_VARIABLE, CONFIGS, Settings
 from tondo.features.system.extras import EXTRAS, is_missing
 
 _TEMPLATES = CONFIGS / "kubernetes"
-_MANIFESTS, _DOCKERFILE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.txt"
+_MANIFESTS, _DOCKERFILE, _CONSTRAINTS = "tondo.yaml", "Dockerfile", "constraints.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,11 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Kubernetes
         extras=",".join(sorted(required_extras(pods.settings) | extras)),
         home=HOME, local=LOCAL,
     )  # fmt: skip
-    contents = {_MANIFESTS: manifests, _DOCKERFILE: dockerfile, _VERSIONS: "".join(_version_pins())}
+    contents = {
+        _MANIFESTS: manifests,
+        _DOCKERFILE: dockerfile,
+        _CONSTRAINTS: "".join(_version_pins()),
+    }
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in contents.items():
         (folder / name).write_text(text)

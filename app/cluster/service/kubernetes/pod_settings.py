@@ -50,35 +50,35 @@ def build_pod_settings(settings: Settings) -> PodSettings:
     data = settings.model_dump(mode="json")
     data["http"]["host"] = "0.0.0.0"
     data["stream"]["checkpoint_dir"] = f"{LOCAL}/streams"
-    secrets = dict(_secrets(data))
+    secrets = dict(_secret_files(data))
     for name in secrets:
         group, key = name.split(".")
         data[group][key] = f"{SECRETS}/{name}"
     pod_settings = validate_settings(data)
-    _check(pod_settings)
+    _validate_for_pods(pod_settings)
     return PodSettings(pod_settings, _non_default_settings(data), secrets)
 
 
-def _secrets(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _secret_files(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for group, values in data.items():
         for leaf, value in values.items() if isinstance(values, dict) else ():
             if leaf.endswith("_file") and value:
                 yield f"{group}.{leaf}", value
 
 
-def _check(settings: Settings) -> None:
+def _validate_for_pods(settings: Settings) -> None:
     if local_settings := single_node_settings(settings):
         raise SettingsError(
             f"{' and '.join(local_settings)} would store state on a single pod's disk",
             "Set online.store and stream.log to a server backend, such as redis.",
         )
-    for name, address in _servers(settings):
+    for name, address in _server_addresses(settings):
         if _host(address) in LOOPBACK:
             message = f"{name} is {address}, which pods cannot reach"
             raise SettingsError(message, "Use the server's in-cluster address.")
 
 
-def _servers(settings: Settings) -> Iterator[tuple[str, str]]:
+def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yields the setting name and address of each server in use."""
     online, stream = settings.online, settings.stream
     if online.store == "cassandra":

@@ -31,11 +31,11 @@ from tondo.app.cluster.service.loop.world import ClusterRuntime
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.experiments.policy.arms import (
     ServedArms,
+    experiment_run_id,
     find_free_offset,
     guardrail_violation,
-    run_of,
+    reserved_fraction,
     served_arms,
-    share_of,
 )
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
@@ -43,7 +43,7 @@ from tondo.features.system.clock import Clock
 from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.training.gallery import Gallery
 
-Judge = Callable[[StoredResource, Candidate], ValidationVerdict]
+VersionValidator = Callable[[StoredResource, Candidate], ValidationVerdict]
 """A callback that validates a model version for a deployment."""
 
 
@@ -75,13 +75,13 @@ class _ActiveDeployment:
 
 
 @dataclass(frozen=True, slots=True)
-class Experiments:
+class ExperimentReconciler:
     """Reconciles all experiments. ``step`` is safe to interrupt and retry."""
 
     catalog: Catalog
     gallery: Gallery
     world: ClusterRuntime
-    judge: Judge
+    judge: VersionValidator
     clock: Clock
 
     def running(self) -> Mapping[str, ServedArms]:
@@ -133,15 +133,15 @@ class Experiments:
         try:
             deployment = self._find_deployment(spec.model)
             if state.phase == RUNNING:
-                evidence = _evidence(experiment, replicas)
+                evidence = _arm_tallies(experiment, replicas)
                 reason = _superseded_reason(spec, state, deployment) or guardrail_violation(
                     experiment.name, spec, evidence
                 )
                 if reason:
                     return mark_stopped(state, reason, now)
-                return replace(state, message=_message(spec, state, deployment))
+                return replace(state, message=_status_message(spec, state, deployment))
             offset = _allocate_offset(experiment, running, now)
-            versions = tuple(self._version(arm, deployment) for arm in spec.arms)
+            versions = tuple(self._resolve_version(arm, deployment) for arm in spec.arms)
         except TondoError as error:
             return replace(state, phase=WAITING, message=error.what, hint=error.hint)
         if versions == state.versions and (state.phase == REFUSED or now - state.ended < MINUTE):
@@ -163,7 +163,7 @@ class Experiments:
                 reason = f"version {version.version} of {arm.name} was refused: {verdict.refused}"
                 return replace(state, phase=phase, ended=now, message=reason, hint=verdict.hint)
         running = replace(state, phase=RUNNING, began=now, ended=0, hint="", adapted=())
-        return replace(running, message=_message(spec, running, deployment))
+        return replace(running, message=_status_message(spec, running, deployment))
 
     def _find_deployment(self, model: str) -> _ActiveDeployment:
         """Returns a model's deployment. Raises Conflict if it is not serving a version yet."""
@@ -174,7 +174,7 @@ class Experiments:
             raise Conflict(what, f"For details, run: tondo why {stored.resource.address}")
         return _ActiveDeployment(stored, spec, progress, progress.serving)
 
-    def _version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> Candidate:
+    def _resolve_version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> Candidate:
         """Resolves an arm's model version.
 
         Raises NotFound if it does not exist, and Conflict if the deployment is switching versions.
@@ -209,9 +209,9 @@ def _superseded_reason(
     return ""
 
 
-def _evidence(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
+def _arm_tallies(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
     """Returns an experiment's per-arm tallies, merged across replicas."""
-    run = run_of(experiment.name, experiment.course)
+    run = experiment_run_id(experiment.name, experiment.course)
     reports = [
         slot.evidence for replica in replicas if (slot := replica.get(experiment.spec.model))
     ]
@@ -230,8 +230,8 @@ def _allocate_offset(
             hint = "Wait for the running experiment to stop, or add these arms to it."
             raise Conflict(f"Experiment/{other.name} is running on {spec.model}", hint)
     same_layer = [other for other in running if other.layer == experiment.layer]
-    used_ranges = [(o.course.place, o.course.place + share_of(o.spec)) for o in same_layer]
-    offset = find_free_offset(share_of(spec), used_ranges)
+    used_ranges = [(o.course.place, o.course.place + reserved_fraction(o.spec)) for o in same_layer]
+    offset = find_free_offset(reserved_fraction(spec), used_ranges)
     if offset is None:
         names = ", ".join(other.name for other in same_layer)
         hint = "Wait for one of those experiments to stop, or reduce the arms' shares."
@@ -239,7 +239,9 @@ def _allocate_offset(
     return offset
 
 
-def _message(spec: ExperimentSpec, state: ExperimentState, deployment: _ActiveDeployment) -> str:
+def _status_message(
+    spec: ExperimentSpec, state: ExperimentState, deployment: _ActiveDeployment
+) -> str:
     """Returns the status message for a running experiment."""
     if deployment.progress.stage >= 0:
         return f"paused while {deployment.stored.resource.address} rolls out another version"

@@ -20,21 +20,21 @@ from tondo.actors.online.event_writer import start_event_writer
 from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.actors.online.prediction_writer import start_prediction_writer
 from tondo.app.alerts.service.alerting import Alerting
-from tondo.app.alerts.service.outages import Outages
+from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.automation.service.chores import (
-    Adaptations,
+    AdaptationScheduler,
     Chores,
-    Monitors,
-    Rollouts,
-    end_lost_runs,
+    MonitorScheduler,
+    RolloutCheckScheduler,
+    close_lost_runs,
 )
 from tondo.app.automation.service.happenings import Registry
-from tondo.app.automation.service.rules import make_rules
+from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
-from tondo.app.backup.service.standby import Standby, is_kept, open_primary_platform
+from tondo.app.backup.service.standby import Standby, is_standby_enabled, open_primary_platform
 from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
@@ -43,8 +43,8 @@ from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_due
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.published_tables import PublishedTables
-from tondo.app.deployments.policy.dedicated_replicas import LoadSample, Stage
-from tondo.app.deployments.service.takeover import unfamiliar_inputs
+from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
+from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
 from tondo.app.installation.actor_names import CACHE, EVENTS, PREDICTIONS, STREAM
@@ -52,7 +52,7 @@ from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, hapr
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.entry_point import BACKGROUND
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.outcomes import Outcome, outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome, outcome
 from tondo.app.installation.jobs.ray_jobs import CHORES, delete_job, open_jobs, submit
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.installation.other_nodes import (
@@ -63,15 +63,15 @@ from tondo.app.installation.other_nodes import (
     withdraw_cluster,
 )
 from tondo.app.installation.settings import Settings
-from tondo.app.monitoring.service.regular_checks import RegularChecks
+from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
 from tondo.app.runs.service.training import start, start_once
-from tondo.app.slo.policy.service_levels import WINDOW, is_spent
+from tondo.app.slo.policy.service_levels import WINDOW, is_budget_exhausted
 from tondo.app.slo.service.front_doors import ProxySync, counts_at_proxy, publish_saved_state
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.service.event_intake import EventWriter
-from tondo.app.streams.service.workers import StreamWorkers, hand_over, working_nodes
+from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, hand_over
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
@@ -79,7 +79,12 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving import on_ray as predictors
-from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own, Whose
+from tondo.serving.capacity.dedicated_replicas import (
+    NO_RESOURCES,
+    DedicatedAppStatus,
+    ReplicaGroup,
+    ReplicaResources,
+)
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.logs import log_as_json
@@ -100,7 +105,7 @@ def build_plane(home: str) -> ControlPlane:
     settings = platform.settings.control
     catalog = platform.catalog_writer("the control actor")
     gallery = platform.gallery_writer("the control actor")
-    if is_kept(platform.settings):  # and no other machine can have the home now
+    if is_standby_enabled(platform.settings):  # and no other machine can have the home now
         run_periodically(Standby(platform).update, _STANDBY_S)
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
@@ -108,7 +113,7 @@ def build_plane(home: str) -> ControlPlane:
     ledger = SloLedger(platform.home.levels)
     if counts_at_proxy():  # in a thread, because the loop is slow while replicas are missing
         run_periodically(ProxySync(platform, ledger).follow, _PROXY_POLL_S, "cannot count requests")
-    chores = _chores(platform, catalog, gallery, Outages(platform, tables), ledger)
+    chores = _chores(platform, catalog, gallery, OutageDetector(platform, tables), ledger)
     return ControlPlane(
         catalog,
         gallery,
@@ -119,7 +124,7 @@ def build_plane(home: str) -> ControlPlane:
             platform.library,
             timeout_s=settings.validation_timeout_s,
             is_online=lambda view: bool(platform.online().versions(view_id(view))),
-            unfamiliar=partial(unfamiliar_inputs, platform),
+            unfamiliar=partial(describe_input_drift, platform),
         ),
         fetched=bool(platform.settings.storage.url),
         clock=platform.clock,
@@ -137,7 +142,11 @@ def build_plane(home: str) -> ControlPlane:
 
 
 def _chores(
-    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, ledger: SloLedger
+    platform: Platform,
+    catalog: Catalog,
+    gallery: Registry,
+    outages: OutageDetector,
+    ledger: SloLedger,
 ) -> Chores:
     clock = platform.clock
     maintenance_interval, alerting = (
@@ -146,23 +155,26 @@ def _chores(
     )
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
-    monitors = Monitors(catalog, clock, partial(check_monitors, platform))
-    adaptations = Adaptations(catalog, clock, partial(jobs.start, "experiment"))
+    monitors = MonitorScheduler(catalog, clock, partial(check_monitors, platform))
+    adaptations = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
     schedules = Schedules(platform, catalog, partial(start, platform))
-    rules = make_rules(platform, catalog, gallery, partial(start_once, platform))
+    rules = create_rule_engine(platform, catalog, gallery, partial(start_once, platform))
     return Chores(
         clock,
         {
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
-            "EndLostRun": (_CHORE_INTERVAL, partial(end_lost_runs, platform, catalog)),
+            "EndLostRun": (_CHORE_INTERVAL, partial(close_lost_runs, platform, catalog)),
             "CheckMonitor": (_CHORE_INTERVAL, monitors),
             "CheckServed": (
                 MINUTE,
-                RegularChecks(platform, catalog, partial(check_served, platform)),
+                PeriodicChecks(platform, catalog, partial(check_served, platform)),
             ),
             "AdaptExperiment": (_CHORE_INTERVAL, adaptations),
-            "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(jobs.start, "rollout"))),
+            "CheckRollout": (
+                MINUTE,
+                RolloutCheckScheduler(catalog, clock, partial(jobs.start, "rollout")),
+            ),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_CHORE_INTERVAL, schedules),
@@ -185,7 +197,7 @@ def _chores(
             "ApplyRules": (_CHORE_INTERVAL, rules),
             "SpreadReplicas": (_CHORE_INTERVAL, partial(spread_replicas, platform)),
         },
-        alerting.note_chore,
+        alerting.record_task_outcome,
     )
 
 
@@ -229,7 +241,7 @@ class RayJobs:
         submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
         return True
 
-    def outcome(self, kind: str, subject: str) -> Outcome | None:
+    def outcome(self, kind: str, subject: str) -> JobOutcome | None:
         """Returns the outcome of the latest job for a kind and subject, or None if unfinished."""
         cluster = self.platform.cluster()
         return None if cluster is None else outcome(cluster, f"{kind}-{subject}")
@@ -245,7 +257,7 @@ class RayMaterializations:
         """Submits a view's materialization job. Returns False if another one is running."""
         return self.jobs.start("materialize", view, ["features", "materialize", view])
 
-    def outcome(self, view: str) -> Outcome | None:
+    def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's latest job, or None if unfinished."""
         return self.jobs.outcome("materialize", view)
 
@@ -286,7 +298,7 @@ def _try_serve_call(function: Callable[..., T], *arguments: Any) -> T | None:
 def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -> bool:
     """Returns whether a model's error budget is exhausted."""
     monthly_counts = SloLedger(home.levels).of(model, clock.now() - WINDOW)
-    return is_spent(monthly_counts, availability)
+    return is_budget_exhausted(monthly_counts, availability)
 
 
 class RayClusterRuntime:
@@ -352,7 +364,7 @@ class RayClusterRuntime:
         elif name.startswith(f"{CACHE}:"):
             start_feature_cache(name, partial(build_cache, root))
         elif name == EVENTS:
-            start_event_writer(EventWriter, root, working_nodes()[0])
+            start_event_writer(EventWriter, root, eligible_nodes()[0])
         else:
             self._workers.start(name)
 
@@ -370,17 +382,19 @@ class RayDedicatedReplicas:
 
     platform: Platform
 
-    def there(self) -> Mapping[str, Own] | None:
+    def there(self) -> Mapping[str, DedicatedAppStatus] | None:
         """Returns the dedicated replicas, or None if Serve or HAProxy is unavailable."""
         return None if haproxy_binary() is None else _try_serve_call(predictors.own_replicas)
 
-    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
+    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
         """Starts or stops a model's dedicated replicas, or switches their traffic on or off."""
-        if to == Stage.NONE:
+        if to == ReplicaStage.NONE:
             predictors.end_own(model)
             return
         home = str(self.platform.home.root)
-        _deploy(self.platform, home, (model,), receives_traffic=to == Stage.ASKED, needs=needs)
+        _deploy(
+            self.platform, home, (model,), receives_traffic=to == ReplicaStage.ASKED, needs=needs
+        )
 
     def work(self) -> LoadSample | None:
         """Returns each model's load across replicas, or None if Serve is not responding."""
@@ -431,7 +445,7 @@ def spread_replicas(platform: Platform) -> bool:
     """Redistributes replicas after a second node joins. Returns True if it redeployed them."""
     settings = platform.settings.serving
     is_fixed_size = platform.settings.min_replicas == settings.replica_limit > 1
-    if not is_fixed_size or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
+    if not is_fixed_size or len(eligible_nodes()) < 2 or predictors.are_spread(settings.places):
         return False
     _deploy(platform, str(platform.home.root), settings.places, wait=False)
     return True
@@ -440,11 +454,11 @@ def spread_replicas(platform: Platform) -> bool:
 def _deploy(
     platform: Platform,
     home: str,
-    pools: Iterable[Whose],
+    pools: Iterable[ReplicaGroup],
     *,
     receives_traffic: bool = True,
     wait: bool = True,
-    needs: Needs = NO_RESOURCES,
+    needs: ReplicaResources = NO_RESOURCES,
 ) -> None:
     settings = platform.settings.serving
     try:
@@ -457,7 +471,7 @@ def _deploy(
             redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
             max_in_flight=settings.max_in_flight,
-            is_spread=len(working_nodes()) > 1,
+            is_spread=len(eligible_nodes()) > 1,
             is_awaited=wait,
             needs=needs,
         )
@@ -518,8 +532,8 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
     _kill_actors(ray_client)
     replicas = RayDedicatedReplicas(platform)
     for model in replicas.there() or ():
-        replicas.move(model, Stage.THERE)
-        replicas.move(model, Stage.NONE)
+        replicas.move(model, ReplicaStage.THERE)
+        replicas.move(model, ReplicaStage.NONE)
 
 
 def _remove(ray_client: Any) -> None:

@@ -23,24 +23,24 @@ from tondo.app.catalog.deployment_status import (
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.production import gate_block_reason, was_champion
 from tondo.app.catalog.resources import DEFINITIONS, StoredResource
-from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.served_models import policies_of, projects_in, served_models
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.policy.reconcile import (
     Action,
-    Desired,
+    DesiredCluster,
     MoveOwn,
-    Observed,
+    ObservedCluster,
     Push,
     Remember,
-    Served,
+    ServedModelVersion,
     StartActor,
     StopActor,
     Validate,
     reconcile,
 )
-from tondo.app.cluster.service.loop.experiments import Experiments
+from tondo.app.cluster.service.loop.experiments import ExperimentReconciler
 from tondo.app.cluster.service.loop.world import (
     ClusterRuntime,
     DedicatedReplicaManager,
@@ -58,7 +58,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import canonical, to_data
 from tondo.features.durations import MILLISECOND
 from tondo.features.system.clock import Clock
-from tondo.serving.capacity.dedicated_replicas import Needs
+from tondo.serving.capacity.dedicated_replicas import ReplicaResources
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (
     DesiredModel,
@@ -73,10 +73,10 @@ from tondo.training.gallery import Gallery, SqliteGallery, check_whole, having
 _MAX_ROUNDS = 12
 _log = logging.getLogger("tondo.control")
 
-Services = tuple[dict[str, Any], ...]
+ServicePlans = tuple[dict[str, Any], ...]
 Chores = Callable[[], Mapping[str, int]]
 """A callback that runs the periodic background tasks and returns a count for each."""
-Gate = Callable[[str, int], ValidationVerdict]
+ConsistencyGate = Callable[[str, int], ValidationVerdict]
 """The consistency gate. Takes a feature service and the maximum age of its last check in µs."""
 BudgetCheck = Callable[[str, float], bool]
 """Checks whether a model's error budget is exhausted, given its availability SLO."""
@@ -106,7 +106,7 @@ class ControlPlane:
     staging_timeout_us: int = 60_000_000
     chores: Chores = dict
     caches: int = 0
-    gate: Gate = lambda service, within: ValidationVerdict()
+    gate: ConsistencyGate = lambda service, within: ValidationVerdict()
     spent: BudgetCheck = lambda model, availability: False
     own: DedicatedReplicaManager = field(default_factory=MemoryDedicatedReplicas)
     report: Callable[[Exception | None], None] = lambda error: None
@@ -114,10 +114,10 @@ class ControlPlane:
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
         self._scales = LoadTracker()
-        self._experiments = Experiments(
-            self.catalog, self.gallery, self.world, self._verdict, self.clock
+        self._experiments = ExperimentReconciler(
+            self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
-        self._definitions_cache: tuple[object, Library, Services] | None = None
+        self._definitions_cache: tuple[object, Library, ServicePlans] | None = None
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a control service command and returns its result."""
@@ -137,9 +137,9 @@ class ControlPlane:
         """
         counts: Counter[str] = Counter()
         try:
-            self._scales.weigh(self.own.work, self.clock.now())
+            self._scales.sample_load(self.own.work, self.clock.now())
             for _ in range(_MAX_ROUNDS):
-                actions = self._actions()
+                actions = self._plan_actions()
                 failures = self._execute_all(actions, counts)
                 # Harmful experiments must be stopped even if an action failed.
                 has_changed = self._experiments.step()
@@ -179,14 +179,14 @@ class ControlPlane:
                 failures.append(error)
         return failures
 
-    def _actions(self) -> tuple[Action, ...]:
+    def _plan_actions(self) -> tuple[Action, ...]:
         stored = self.catalog.list("Deployment")
         library, services = self._definitions()
         self.world.refresh_streams(library.sources())
         projects = projects_in(s.resource for s in self.catalog.list("Project"))
-        deployments = tuple(_deployment(each, projects, self.spent) for each in stored)
+        deployments = tuple(_parse_deployment(each, projects, self.spent) for each in stored)
         observed = self._observe(stored, deployments)
-        desired = Desired(
+        desired = DesiredCluster(
             deployments,
             services=services_digest(services, self._policies(observed.pushed), self._projects()),
             actors=desired_actors(library, self.caches, self.world.apart()),
@@ -199,14 +199,14 @@ class ControlPlane:
 
     def _observe(
         self, stored: Sequence[StoredResource], deployments: Sequence[Deployment]
-    ) -> Observed:
+    ) -> ObservedCluster:
         previous = load_state(self.state_file) or DesiredState(generation=0)
         splits = {split.model: split for split in previous.splits}
-        return Observed(
+        return ObservedCluster(
             progress={s.resource.name: progress_of(s.status) for s in stored},
-            targets={each.name: self._target(each) for each in deployments},
+            targets={each.name: self._resolve_target(each) for each in deployments},
             pushed=tuple(
-                Served(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
+                ServedModelVersion(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
                 for m in previous.models
             ),
             pushed_services=services_digest(
@@ -219,7 +219,7 @@ class ControlPlane:
             own=self.own.there(),
         )
 
-    def _target(self, deployment: Deployment) -> Candidate | str:
+    def _resolve_target(self, deployment: Deployment) -> Candidate | str:
         try:
             version = self.gallery.get(deployment.family, deployment.reference)
             check_whole(version)
@@ -227,7 +227,7 @@ class ControlPlane:
             return error.what
         return Candidate(version.version, version.package(deployment.part))
 
-    def _definitions(self) -> tuple[Library, Services]:
+    def _definitions(self) -> tuple[Library, ServicePlans]:
         """Returns the feature library and service plans, cached until the catalog changes."""
         stored = self.catalog.list(*DEFINITIONS)
         key = tuple((s.resource.address, s.version) for s in stored)
@@ -235,7 +235,7 @@ class ControlPlane:
         if not is_cached or self._definitions_cache is None:
             replaced = self.catalog.replaced("FeatureView")
             library = self.fill_schemas(library_of((s.resource for s in stored), replaced))
-            plans = tuple(_plans(library))
+            plans = tuple(_resolve_plans(library))
             lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
             self._definitions_cache = (None if lacks_schema else key, library, plans)
@@ -267,13 +267,13 @@ class ControlPlane:
 
     def _validate_candidate(self, action: Validate) -> None:
         name, candidate = action.deployment, action.candidate
-        verdict = self._verdict(self.catalog.get("Deployment", name), candidate)
+        verdict = self._validate_version(self.catalog.get("Deployment", name), candidate)
         progress = progress_of(self.catalog.get("Deployment", name).status)
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
         if progress.target == candidate and is_waiting:  # not superseded or aborted
             self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
 
-    def _verdict(self, stored: StoredResource, candidate: Candidate) -> ValidationVerdict:
+    def _validate_version(self, stored: StoredResource, candidate: Candidate) -> ValidationVerdict:
         """Runs the gates and package validation for a deployment's candidate version."""
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         verdict = self._check_training_gates(spec, candidate)
@@ -298,7 +298,7 @@ class ControlPlane:
         if spec.rollout is None:
             return ValidationVerdict()
         version = self.gallery.get(spec.family, candidate.version)
-        if is_open(self.catalog, version) and not was_champion(self.gallery, version):
+        if has_active_run(self.catalog, version) and not was_champion(self.gallery, version):
             return ValidationVerdict(
                 "its training run has not finished evaluating its gates", again=True
             )
@@ -333,7 +333,8 @@ class ControlPlane:
             if (not model.path if self.fetched else model.path and Path(model.path).exists())
         }
         models = tuple(
-            self._model(served, by_digest.get(served.digest)) for served in action.models
+            self._build_desired_model(served, by_digest.get(served.digest))
+            for served in action.models
         )
         splits = tuple(served.split for served in action.models if served.split is not None)
         digest = services_digest(previous.services, previous.policies, previous.projects)
@@ -352,7 +353,7 @@ class ControlPlane:
         except Unavailable as error:
             _log.warning("could not push to the replicas: %s", error.what)
 
-    def _bytes_of(self, digest: str) -> int:
+    def _memory_bytes(self, digest: str) -> int:
         """Returns a package's memory use in bytes, or 0 if the replicas must estimate it."""
         root_digest = digest.partition("/")[0]
         versions = self.gallery.search(having("digest", root_digest))
@@ -364,7 +365,7 @@ class ControlPlane:
     def _projects(self) -> Mapping[str, str]:
         return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
 
-    def _policies(self, models: Iterable[Served]) -> tuple[ServingPolicy, ...]:
+    def _policies(self, models: Iterable[ServedModelVersion]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
         stored = [each for kind in kinds for each in self.catalog.list(kind)]
         resources = [each.resource for each in stored]
@@ -372,7 +373,9 @@ class ControlPlane:
         pending_models = stalled_models.keys() - {each.model for each in models}
         return (*policies_of(resources, pending_models), *chain_policies(resources))
 
-    def _model(self, served: Served, previous: DesiredModel | None) -> DesiredModel:
+    def _build_desired_model(
+        self, served: ServedModelVersion, previous: DesiredModel | None
+    ) -> DesiredModel:
         """Builds the model entry to push, reusing the path and size from ``previous``."""
         digest, path = served.digest, previous.path if previous else ""
         if previous is None and not self.fetched:
@@ -383,13 +386,13 @@ class ControlPlane:
             path,
             digest,
             served.arm,
-            bytes=previous.bytes if previous else self._bytes_of(digest),
+            bytes=previous.bytes if previous else self._memory_bytes(digest),
             tier=served.tier,
         )
 
 
 def services_digest(
-    services: Services,
+    services: ServicePlans,
     policies: Iterable[ServingPolicy] = (),
     projects: Mapping[str, str] | None = None,
 ) -> str:
@@ -407,7 +410,7 @@ def _is_stalled(stored: StoredResource) -> bool:
     return status.phase == PENDING or bool((status.detail.get("verdict") or {}).get("refused"))
 
 
-def _deployment(
+def _parse_deployment(
     stored: StoredResource, projects: Mapping[str, ProjectSpec], is_budget_spent: BudgetCheck
 ) -> Deployment:
     spec = DeploymentSpec.model_validate(stored.resource.spec)
@@ -424,7 +427,7 @@ def _deployment(
         spec.part,
         spec.rollout,
         replicas=spec.replicas,
-        needs=Needs(spec.gpus, spec.gpu_type, spec.memory_gb),
+        needs=ReplicaResources(spec.gpus, spec.gpu_type, spec.memory_gb),
         late_us=int(project.slo.p99_ms * MILLISECOND),
         frozen=may_freeze and is_budget_spent(spec.served_as, project.slo.availability),
     )
@@ -443,7 +446,7 @@ def desired_actors(
     return frozenset([*log_writers, *names, *cache_actors(caches)])
 
 
-def _plans(library: Library) -> list[dict[str, Any]]:
+def _resolve_plans(library: Library) -> list[dict[str, Any]]:
     """Returns each feature service's plan, skipping services that cannot be resolved yet."""
     plans = []
     for service in sorted(library.services(), key=lambda s: s.name):

@@ -12,11 +12,15 @@ from tondo.app.catalog.deployment_status import (
     ReplicaModelReport,
     ValidationVerdict,
 )
-from tondo.app.deployments.policy.dedicated_replicas import LoadSample, Stage
+from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
 from tondo.app.errors import Unavailable
 from tondo.features.definitions.sources import Source
 from tondo.serving.arms.evidence import Tally
-from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
+from tondo.serving.capacity.dedicated_replicas import (
+    NO_RESOURCES,
+    DedicatedAppStatus,
+    ReplicaResources,
+)
 from tondo.serving.models.desired import DesiredState
 
 Validator = Callable[[str, Candidate], ValidationVerdict]
@@ -62,11 +66,11 @@ class ClusterRuntime(Protocol):
 class DedicatedReplicaManager(Protocol):
     """Manages replicas that are dedicated to a single model."""
 
-    def there(self) -> Mapping[str, Own] | None:
+    def there(self) -> Mapping[str, DedicatedAppStatus] | None:
         """Returns the dedicated replicas by model, or None if Serve is not responding."""
         ...
 
-    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
+    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
         """Starts moving a model's dedicated replicas to a lifecycle stage. Does not block."""
         ...
 
@@ -81,20 +85,20 @@ class MemoryDedicatedReplicas(DedicatedReplicaManager):
     def __init__(self) -> None:
         self.state = "RUNNING"
         self.worked: LoadSample | None = None
-        self.moves: list[tuple[str, Stage]] = []
-        self._stages: dict[str, tuple[Stage, Needs]] = {}
+        self.moves: list[tuple[str, ReplicaStage]] = []
+        self._stages: dict[str, tuple[ReplicaStage, ReplicaResources]] = {}
 
-    def there(self) -> Mapping[str, Own]:
+    def there(self) -> Mapping[str, DedicatedAppStatus]:
         is_up = self.state == "RUNNING"
         return {
-            model: Own(self.state, int(is_up), stage == Stage.ASKED, needs)
+            model: DedicatedAppStatus(self.state, int(is_up), stage == ReplicaStage.ASKED, needs)
             for model, (stage, needs) in self._stages.items()
         }
 
-    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
+    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
         self.moves.append((model, to))
         self._stages[model] = to, needs
-        if to == Stage.NONE:
+        if to == ReplicaStage.NONE:
             del self._stages[model]
 
     def work(self) -> LoadSample | None:

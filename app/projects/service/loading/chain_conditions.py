@@ -31,11 +31,14 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
                 else:
                     problem = _find_mismatch(allowed, available.get(name, ""))
                 if problem[0]:
-                    message = f"{_location(chain, path)}: {condition} can never match: {problem[0]}"
+                    message = (
+                        f"{_format_location(chain, path)}: {condition} can never match: "
+                        f"{problem[0]}"
+                    )
                     raise DefinitionError(message, problem[1])
                 if name not in available:
                     yield (
-                        f"{_location(chain, path)}: {condition} names neither an "
+                        f"{_format_location(chain, path)}: {condition} names neither an "
                         "earlier part nor a "
                         "known key or request field of the models, so it only matches requests "
                         f"that add the field {name!r}. {did_you_mean(name, available, 'names')}"
@@ -44,13 +47,14 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
         for name in part["reads"]:
             if model_fields is not None and name not in model_fields:
                 yield (
-                    f"{_location(chain, ('spec', 'parts', index, 'reads', name))}: {part['model']} "
+                    f"{_format_location(chain, ('spec', 'parts', index, 'reads', name))}: "
+                    f"{part['model']} "
                     f"has no request field {name!r} to receive a prediction. "
                     f"{did_you_mean(name, model_fields, 'fields')}"
                 )
 
 
-def _location(chain: Resource, path: Sequence[Any]) -> str:
+def _format_location(chain: Resource, path: Sequence[Any]) -> str:
     location = resource_locations(chain, *path)[-1] if chain.origin else ""
     return f"{location}: {chain.address}" if location else chain.address
 

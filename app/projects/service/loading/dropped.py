@@ -10,7 +10,7 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, UnappliedResource
+from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL_HINT, UnappliedResource
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.serial import to_data
@@ -28,7 +28,9 @@ def is_in_project(creation: Creation, directory: Path) -> bool:
     return not any(is_project(each) for each in file.parents if directory in each.parents)
 
 
-def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[UnappliedResource]:
+def unapplied_candidates(
+    creations: Sequence[Creation], main: Path | None
+) -> Iterator[UnappliedResource]:
     """Yields the definitions and models to warn about if they turn out not to be applied.
 
     Templates and spine sources are excluded. ``main`` is the project's main definitions file.
@@ -42,7 +44,7 @@ def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Una
             continue
         if _is_model(definition):
             yield UnappliedResource(
-                creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL
+                creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL_HINT
             )
         else:
             suffix = (
@@ -93,7 +95,7 @@ def _describe_location(winner: Creation | None, loser: Creation) -> str:
     )
 
 
-def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
+def unused_generator_warnings(file: Path, module: ModuleType) -> Iterator[str]:
     """Yields a warning for each unconsumed iterator, whose definitions were never created."""
     for name, value in vars(module).items():
         if _is_unconsumed(value):

@@ -27,7 +27,7 @@ from tondo.features.system.project_folders import (
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
-_CALL = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
+_CALL_ERROR_PATTERN = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
 
 
 def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
@@ -129,11 +129,11 @@ def _fix_hint(error: BaseException) -> str:
 
 def _call_hint(error: TypeError) -> str:
     """Returns a hint listing the called function's parameters, or "" for a non-Tondo function."""
-    call = _CALL.match(str(error))
+    call = _CALL_ERROR_PATTERN.match(str(error))
     if call is None:
         return ""
     name = call[1].removesuffix(".__init__")
-    function = _function(name)
+    function = _find_public_callable(name)
     if function is None or _is_shadowed(error, name, function):
         return ""
     parameters = inspect.signature(function).parameters.values()
@@ -146,7 +146,7 @@ def _call_hint(error: TypeError) -> str:
     return f"{name}() takes {'; '.join(filter(None, parts))}."
 
 
-def _function(name: str) -> Any:
+def _find_public_callable(name: str) -> Any:
     """Looks up a function or class in Tondo's public API. Returns None if not found."""
     from tondo import features, training
 

@@ -12,7 +12,7 @@ from typing import Any
 from tondo.app.catalog.bare_numbers import bare_number_warnings
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import SPECS, readable_spec
-from tondo.app.catalog.validation import FieldPath, misread_values
+from tondo.app.catalog.validation import FieldPath, find_suspicious_values
 from tondo.app.catalog.yaml_places import YamlDocument, read_documents
 from tondo.app.projects.service.loading.source_lines import YAML
 
@@ -21,7 +21,7 @@ _EFFECTS_OF_BLANK = {
     "dry_run": "the rule's actions are executed",
     "rollout": "a new version gets all traffic immediately",
 }
-_LONG_PERIODS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
+_LONG_DURATION_FIELDS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
 """Duration fields where users may write ``6m`` to mean months rather than minutes."""
 _CRON_SIZES = (60, 24, 31, 12, 7)
 _FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
@@ -46,14 +46,14 @@ def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
             continue
         for document in read_documents(Path(file).read_text(encoding="utf-8"), file):
             resource = by_origin.get((file, document.address))
-            for path, problem in _problems(document, resource) if resource else ():
+            for path, problem in _find_problems(document, resource) if resource else ():
                 field = ".".join(map(str, path))
                 yield f"{document.place('spec', *path)}: {document.address}: {field} {problem}"
 
 
-def _problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
+def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
     spec = document.data.get("spec") or {}
-    for path, raw, parsed in misread_values(spec, resource.spec):
+    for path, raw, parsed in find_suspicious_values(spec, resource.spec):
         if raw is not None:
             yield path, f"is {str(raw).lower()}, which is read as {parsed:g}. Use a number."
         elif parsed is not None or document.is_blank("spec", *path):
@@ -61,7 +61,7 @@ def _problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[Fiel
             yield path, f"is blank, so {effect}. Set a value, or remove the field."
     if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields
         yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
-    yield from _minutes_or_months(spec)
+    yield from _find_ambiguous_durations(spec)
     if match := re.fullmatch(r"(\d+) ?m", str(spec.get("deadline"))):
         yield ("deadline",), f"is in minutes. Write {match[1]}min, or {match[1]}ms."
     for name in ("alias", "version"):
@@ -88,11 +88,11 @@ def _problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[Fiel
                 yield (name,), f"has no effect without {dependency}."
 
 
-def _minutes_or_months(value: Any, path: FieldPath = ()) -> Iterator[tuple[FieldPath, str]]:
+def _find_ambiguous_durations(value: Any, path: FieldPath = ()) -> Iterator[tuple[FieldPath, str]]:
     if isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _minutes_or_months(item, (*path, key))
-    elif path[-1] in _LONG_PERIODS and (match := re.fullmatch(r"(\d+) ?m", str(value))):
+            yield from _find_ambiguous_durations(item, (*path, key))
+    elif path[-1] in _LONG_DURATION_FIELDS and (match := re.fullmatch(r"(\d+) ?m", str(value))):
         yield path, f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months."
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from tondo.features.durations import Duration
 
-_DURATIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", "days"})
+_DURATION_FUNCTIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", "days"})
 
 
 def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) -> Iterator[str]:
@@ -46,7 +46,7 @@ def _infer_type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
             return type(value)
         case ast.Name(name):
             return type(variables.get(name))
-        case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name in _DURATIONS:
+        case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name in _DURATION_FUNCTIONS:
             return Duration
         case (
             ast.Call(ast.Name("float"))

@@ -34,7 +34,7 @@ def model_name_warnings(
             yield from _baseline_warnings(model, services)
             model_monitors = [each for each in monitors if each.spec["family"] == model.family]
             with suppress(TondoError):
-                yield from _warnings(model, model_monitors, library)
+                yield from _column_warnings(model, model_monitors, library)
 
 
 def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[str]:
@@ -47,7 +47,9 @@ def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[
             )
 
 
-def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library) -> Iterator[str]:
+def _column_warnings(
+    model: CanvasModel, monitors: Sequence[Resource], library: Library
+) -> Iterator[str]:
     plan, address = resolve(library, model.service), f"ModelFamily/{model.family}"
     outputs = [output.column for output in plan.outputs]
     yield from _unmatched_warnings(

@@ -30,9 +30,9 @@ from tondo.app.projects.service.loading.source_lines import (
 )
 from tondo.app.projects.service.loading.stale_modules import stale_module_warnings
 from tondo.app.projects.service.loading.unapplied import (
-    BIND_DEFINITION,
+    BIND_DEFINITION_HINT,
     FAMILY,
-    MOVE_MODEL,
+    MOVE_MODEL_HINT,
     UnappliedResource,
 )
 from tondo.features.definitions.creations import Creation
@@ -78,7 +78,7 @@ def load_paths(
     Raises the errors of ``load_path``, and BadInput if the files define nothing to apply.
     """
     loaded = [load_path(path, earlier) for path in paths]
-    resources = unique(each for part in loaded for each in part.resources)
+    resources = deduplicate_resources(each for part in loaded for each in part.resources)
     candidates = (each for part in loaded for each in part.others)
     warnings = unapplied.format_warnings(candidates, {each.address for each in resources})
     empty_paths = [
@@ -137,18 +137,18 @@ def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
 
     ``earlier`` lists previous view versions, which feature services may pin.
     """
-    file = _find(path, DEFINITIONS_FILE) if path.is_dir() else path
+    file = _find_file(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
         raise NotFound(f"{path} has no {DEFINITIONS_FILE}", "Pass a project directory.")
-    return _library(file.resolve(), run_file(file.resolve()), earlier)
+    return _build_library(file.resolve(), run_file(file.resolve()), earlier)
 
 
 def load_model(path: Path) -> CanvasModel:
     """Executes a model file and returns its ``MODEL`` variable."""
-    return _model_in(run_file(path.resolve()), path)
+    return _extract_model(run_file(path.resolve()), path)
 
 
-def _model_in(module: ModuleType, path: Path) -> CanvasModel:
+def _extract_model(module: ModuleType, path: Path) -> CanvasModel:
     from tondo.training.canvas import CanvasModel
 
     model = getattr(module, "MODEL", None)
@@ -182,12 +182,12 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
     creations: list[Creation] = []
-    if main := _find(directory, DEFINITIONS_FILE):
+    if main := _find_file(directory, DEFINITIONS_FILE):
         modules[main] = run_file(main, creations)
-        resources += _definitions(main, modules[main], earlier)
+        resources += _definition_resources(main, modules[main], earlier)
     for file in model_files(directory):
         modules[file] = run_file(file, creations)
-        resources.append(_family(file, modules[file]))
+        resources.append(_family_resource(file, modules[file]))
     if not resources:
         raise NotFound(
             f"{directory} is not a project", f"Add a {DEFINITIONS_FILE} or a {PROJECT_FILE}."
@@ -201,7 +201,7 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
     ]
     creations = [each for each in creations if dropped.is_in_project(each, directory)]
     candidates = [
-        *dropped.candidates(creations, main),
+        *dropped.unapplied_candidates(creations, main),
         *unapplied.scan_directory(directory, modules),
     ]
     for file, module in modules.items():
@@ -209,9 +209,14 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
             candidates += _nested_definitions(file, module)
         candidates += _other_models(file, module)
     warnings = _code_warnings(modules, creations, resources)
-    models = tuple(_model_in(modules[file], file) for file in model_files(directory))
+    models = tuple(_extract_model(modules[file], file) for file in model_files(directory))
     return LoadedPath(
-        name, tuple(unique(assigned)), True, _deduplicate(candidates), warnings, models
+        name,
+        tuple(deduplicate_resources(assigned)),
+        True,
+        _deduplicate(candidates),
+        warnings,
+        models,
     )
 
 
@@ -222,13 +227,13 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
         creations = [each for each in creations if dropped.is_in_project(each, file.parent)]
     else:
         creations = [each for each in creations if each.file == file]
-    resources = _definitions(file, module, earlier)
+    resources = _definition_resources(file, module, earlier)
     models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
-        resources.append(_family(file, module))
-        models = (_model_in(module, file),)
+        resources.append(_family_resource(file, module))
+        models = (_extract_model(module, file),)
     candidates = [
-        *dropped.candidates(creations, file),
+        *dropped.unapplied_candidates(creations, file),
         *unapplied.scan_file(file),
         *_nested_definitions(file, module),
         *_other_models(file, module),
@@ -244,7 +249,10 @@ def _code_warnings(
     """Returns warnings about overwritten definitions, ineffective code and missing units."""
     warnings = list(dropped.override_warnings(creations, resources))
     for file, module in modules.items():
-        warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
+        warnings += [
+            *unapplied.ineffective_code(file),
+            *dropped.unused_generator_warnings(file, module),
+        ]
         warnings += unapplied.unused_variants(file, vars(module))
         warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
     files = {*modules, *(creation.file for creation in creations)}
@@ -270,14 +278,14 @@ def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedRes
     """Yields all definitions reachable from a module, including those with computed names."""
     for value in _walk_values(vars(module).values(), set(), in_modules=True):
         if isinstance(value, _KINDS):
-            yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION)
+            yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION_HINT)
 
 
 def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
     canvas = sys.modules.get("tondo.training.canvas")  # no model can exist unless it is imported
     for value in _walk_values(vars(module).values(), set(), in_modules=False) if canvas else ():
         if canvas and isinstance(value, canvas.CanvasModel):
-            yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL)
+            yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL_HINT)
 
 
 def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
@@ -297,14 +305,14 @@ def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -
 
 
 def _load_file(file: Path, resources: Sequence[Resource]) -> LoadedPath:
-    files = (_find(folder, *PROJECT_FILES) for folder in file.parents)
+    files = (_find_file(folder, *PROJECT_FILES) for folder in file.parents)
     project_file = next(filter(None, files), None)
     name = _project_name(_read_yaml(project_file), project_file.parent) if project_file else ""
     assigned = [replace(resource, project=resource.project or name) for resource in resources]
-    return LoadedPath(name, tuple(unique(assigned)), whole=False)
+    return LoadedPath(name, tuple(deduplicate_resources(assigned)), whole=False)
 
 
-def _find(directory: Path, *names: str) -> Path | None:
+def _find_file(directory: Path, *names: str) -> Path | None:
     """Returns the first of ``names`` that exists in the directory, ignoring case."""
     try:
         files = {path.name.lower(): path for path in directory.iterdir()}
@@ -334,12 +342,14 @@ def _read_yaml(file: Path) -> list[Resource]:
     return read_yaml(text, str(file))
 
 
-def _definitions(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> list[Resource]:
-    library = _library(file, module, earlier)
+def _definition_resources(
+    file: Path, module: ModuleType, earlier: Sequence[FeatureView]
+) -> list[Resource]:
+    library = _build_library(file, module, earlier)
     return [resource_from_definition(definition, str(file)) for definition in library.definitions()]
 
 
-def _library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
+def _build_library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
     """Builds and validates a library from a module's definitions. Errors include the line."""
     library = Library()
     library.remember(*earlier)
@@ -382,10 +392,10 @@ def _module_definitions(module: ModuleType) -> list[Any]:
     return definitions
 
 
-def _family(file: Path, module: ModuleType) -> Resource:
+def _family_resource(file: Path, module: ModuleType) -> Resource:
     from tondo.training.parameters import check_parameters
 
-    model = _model_in(module, file)
+    model = _extract_model(module, file)
     with locate_errors(file):
         check_parameters(model)
     spec = {"service": model.service, "metric": model.metric, "owner": model.owner}
@@ -395,7 +405,7 @@ def _family(file: Path, module: ModuleType) -> Resource:
     return make("ModelFamily", model.family, spec, **metadata)
 
 
-def unique(resources: Iterable[Resource]) -> list[Resource]:
+def deduplicate_resources(resources: Iterable[Resource]) -> list[Resource]:
     """Deduplicates resources. Raises BadInput if different resources share an address."""
     seen: dict[str, Resource] = {}
     for resource in resources:

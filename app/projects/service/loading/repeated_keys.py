@@ -16,44 +16,44 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
     for statement in tree.body:
         for node in ast.walk(statement):
             if isinstance(node, ast.Dict):
-                warnings += _collisions(file, _entries(node, {}))
+                warnings += _collision_warnings(file, _dict_entries(node, {}))
             elif isinstance(node, ast.keyword) and node.arg == "features":
                 # Elsewhere, {**defaults, **overrides} replaces entries on purpose.
-                warnings += _collisions(file, _entries(node.value, variables))
+                warnings += _collision_warnings(file, _dict_entries(node.value, variables))
             elif isinstance(node, ast.DictComp):
-                warnings += _unused_loops(file, node)
+                warnings += _comprehension_warnings(file, node)
             elif isinstance(node, ast.For):
-                warnings += _overwriting_loop(file, node)
+                warnings += _loop_warnings(file, node)
         match statement:
             case ast.Assign([ast.Subscript(ast.Name(name), ast.Constant() as key)], value):
-                if name not in _names(value):  # otherwise it refines the entry on purpose
+                if name not in _variable_names(value):  # otherwise it refines the entry on purpose
                     variables[name] = [*variables.get(name, ()), (key, value)]
             case ast.AugAssign(ast.Name(name), ast.BitOr(), value) | ast.Expr(
                 ast.Call(ast.Attribute(ast.Name(name), "update"), [value])
             ):
-                variables[name] = [*variables.get(name, ()), *_entries(value, variables)]
+                variables[name] = [*variables.get(name, ()), *_dict_entries(value, variables)]
             case ast.Assign([target, *_], value):
-                variables[ast.unparse(target)] = _entries(value, variables)
+                variables[ast.unparse(target)] = _dict_entries(value, variables)
     return list(dict.fromkeys(warnings))
 
 
-def _entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Entry]:
+def _dict_entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Entry]:
     """Returns a dict's constant-key entries, including those merged from other dicts."""
     if isinstance(node, ast.Name):
         return variables.get(node.id, [])
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.BitOr):
-        return [*_entries(node.left, variables), *_entries(node.right, variables)]
+        return [*_dict_entries(node.left, variables), *_dict_entries(node.right, variables)]
     entries: list[_Entry] = []
     if isinstance(node, ast.Dict):
         for key, value in zip(node.keys, node.values, strict=True):
             if key is None:
-                entries += _entries(value, variables)
+                entries += _dict_entries(value, variables)
             elif isinstance(key, ast.Constant):
                 entries.append((key, value))
     return entries
 
 
-def _collisions(file: Path, entries: list[_Entry]) -> Iterator[str]:
+def _collision_warnings(file: Path, entries: list[_Entry]) -> Iterator[str]:
     seen: dict[object, ast.expr] = {}
     for key, value in entries:
         previous, seen[key.value] = seen.get(key.value, value), value
@@ -64,36 +64,36 @@ def _collisions(file: Path, entries: list[_Entry]) -> Iterator[str]:
             )
 
 
-def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
+def _comprehension_warnings(file: Path, node: ast.DictComp) -> Iterator[str]:
     """Warns about loops that vary the value but not the key, as with a missing f-string prefix."""
-    key_variables = _names(node.key)
+    key_variables = _variable_names(node.key)
     for loop in reversed(node.generators):
-        targets = _names(loop.target)
+        targets = _variable_names(loop.target)
         if targets & key_variables:
-            key_variables |= _names(loop.iter)
-        elif (value_variables := targets & _names(node.value)) and not loop.ifs:
+            key_variables |= _variable_names(loop.iter)
+        elif (value_variables := targets & _variable_names(node.value)) and not loop.ifs:
             yield _same_key_warning(file, node.key, min(value_variables))
 
 
-def _overwriting_loop(file: Path, loop: ast.For) -> Iterator[str]:
+def _loop_warnings(file: Path, loop: ast.For) -> Iterator[str]:
     """Warns about a ``for`` loop that assigns different values to the same dict key."""
-    loop_variables = _names(loop.target)
+    loop_variables = _variable_names(loop.target)
     for statement in _loop_body(loop):
         if isinstance(statement, ast.For):
-            if _names(statement.iter) & loop_variables:
-                loop_variables |= _names(statement.target)
+            if _variable_names(statement.iter) & loop_variables:
+                loop_variables |= _variable_names(statement.target)
             continue
         match statement:
             case ast.Assign([ast.Subscript(ast.Name(name), key) as target], value):
-                value_variables = loop_variables & _names(value)
+                value_variables = loop_variables & _variable_names(value)
                 if (
                     value_variables
-                    and not loop_variables & _names(target)
+                    and not loop_variables & _variable_names(target)
                     and not _is_read(name, loop)
                 ):
                     yield _same_key_warning(file, key, min(value_variables))
             case ast.Assign(targets):
-                loop_variables = loop_variables.union(*map(_names, targets))
+                loop_variables = loop_variables.union(*map(_variable_names, targets))
 
 
 def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
@@ -118,5 +118,5 @@ def _same_key_warning(file: Path, key: ast.expr, variable: str) -> str:
     )
 
 
-def _names(node: ast.expr) -> set[str]:
+def _variable_names(node: ast.expr) -> set[str]:
     return {each.id for each in ast.walk(node) if isinstance(each, ast.Name)}

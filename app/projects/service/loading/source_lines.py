@@ -29,7 +29,7 @@ def locate_definition_errors(file: Path, definition: Definition) -> Iterator[Non
 def definition_location(file: Path, definition: Definition) -> str:
     """Returns ``file:line`` for a definition's constructor call, or just the file if not found."""
     return _last_location(
-        file, lambda node: isinstance(node, ast.Call) and _creates(node, definition)
+        file, lambda node: isinstance(node, ast.Call) and _is_constructor_call(node, definition)
     )
 
 
@@ -68,7 +68,7 @@ def _assigns_model(node: ast.AST) -> bool:
     return isinstance(node, ast.Assign) and "MODEL" in map(ast.unparse, node.targets)
 
 
-def _creates(node: ast.Call, definition: Definition) -> bool:
+def _is_constructor_call(node: ast.Call, definition: Definition) -> bool:
     callee = getattr(node.func, "attr", getattr(node.func, "id", ""))
     values = [
         *node.args[:1],

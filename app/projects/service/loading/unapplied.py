@@ -26,17 +26,17 @@ from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 from tondo.features.values.naming import short_name
 
 FAMILY = "ModelFamily"
-MOVE_MODEL = "Define each model as MODEL in its own models/NAME/model.py file."
-BIND_DEFINITION = "Assign it to its own variable, or put it in a flat list or dict."
-_OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
+MOVE_MODEL_HINT = "Define each model as MODEL in its own models/NAME/model.py file."
+BIND_DEFINITION_HINT = "Assign it to its own variable, or put it in a flat list or dict."
+_CONFLICT_HINT = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
 _INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see the syntax error."
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
 _RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
-_PYTHON = (".py", ".py.txt")
-_NEVER_RESOURCES = (
+_PYTHON_SUFFIXES = (".py", ".py.txt")
+_IGNORED_SUFFIXES = (
     *(".md", ".rst", ".html", ".ipynb", ".sh", ".log"),  # may contain example resources
     *(".csv", ".tsv", ".jsonl", ".parquet", ".arrow", ".avro", ".gz", ".zip", ".png", ".jpg"),
     *("~", ".bak", ".orig", ".rej"),
@@ -84,38 +84,40 @@ def format_warnings(candidates: Iterable[UnappliedResource], applied: Collection
 
 def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[UnappliedResource]:
     """Yields the definitions found by parsing a project. ``executed`` lists the files that ran."""
-    files = list(_files(directory))
-    trees = {file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON)}
-    factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
+    files = list(_project_files(directory))
+    trees = {
+        file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON_SUFFIXES)
+    }
+    factories = {name: kind for tree in trees.values() for name, kind in _find_factories(tree)}
     imported = _imported_files(trees, executed)
     executed_definitions = [
-        each for file in imported for each in _definitions(trees[file], factories)
+        each for file in imported for each in _find_definitions(trees[file], factories)
     ]
     names = {(kind, name) for _, kind, name in executed_definitions if name}
     calls = {ast.dump(call) for call, _, _ in executed_definitions}
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
-        definition_hint = BIND_DEFINITION if is_main else _import_hint(file, directory)
-        if not tree.body and (constructor := _CONSTRUCTOR.search(_text(file))):
+        definition_hint = BIND_DEFINITION_HINT if is_main else _import_hint(file, directory)
+        if not tree.body and (constructor := _CONSTRUCTOR.search(_read_text(file))):
             yield UnappliedResource(file, 0, _KINDS[constructor[1]], "", _INVALID_PYTHON_HINT)
-        for call, kind, name in _definitions(tree, factories):
+        for call, kind, name in _find_definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
                 # The empty name forces a warning even though this address is applied.
-                yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
+                yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _CONFLICT_HINT)
             elif name or file not in imported:
-                hint = MOVE_MODEL if kind == FAMILY else definition_hint
+                hint = MOVE_MODEL_HINT if kind == FAMILY else definition_hint
                 yield UnappliedResource(file, call.lineno, kind, name, hint)
     loaded = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
     for file in files:
-        if not (file in loaded or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
-            yield from _resources(file, directory, loaded)
+        if not (file in loaded or file in trees or file.name.lower().endswith(_IGNORED_SUFFIXES)):
+            yield from _scan_resources(file, directory, loaded)
 
 
 def scan_file(file: Path) -> Iterator[UnappliedResource]:
     """Yields the named definitions found by parsing an executed Python file."""
-    for call, kind, name in _definitions(syntax_tree(file), {}):
+    for call, kind, name in _find_definitions(syntax_tree(file), {}):
         if name:
-            hint = MOVE_MODEL if kind == FAMILY else BIND_DEFINITION
+            hint = MOVE_MODEL_HINT if kind == FAMILY else BIND_DEFINITION_HINT
             yield UnappliedResource(file, call.lineno, kind, name, hint)
 
 
@@ -130,7 +132,7 @@ def ineffective_code(file: Path) -> Iterator[str]:
         if not (isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call)):
             continue
         call, variable = statement.value, ast.unparse(statement.targets[0])
-        kind, name = kinds.get(_callee(call)), _name(call)
+        kind, name = kinds.get(_callee(call)), _name_argument(call)
         if kind == FAMILY and name:
             previous = seen.get((variable, kind, name), call)
             seen[variable, kind, name] = call
@@ -167,37 +169,37 @@ def _import_hint(file: Path, directory: Path) -> str:
     return f"{move}, or end it with: from {'.'.join(parts)} import *"
 
 
-def _files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
+def _project_files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
     """Yields a project's files, skipping tests, virtual environments and nested projects."""
     for parent, folders, names in os.walk(directory):
-        folders[:] = sorted(name for name in folders if _is_searched(Path(parent, name)))
+        folders[:] = sorted(name for name in folders if _should_scan(Path(parent, name)))
         for name in sorted(names):
             if not (name.startswith(".") or _is_test(Path(parent, name))):
                 yield Path(parent, name)
         for folder in (Path(parent, name) for name in folders if follows_links):
-            if folder.is_symlink() and not _overlap(folder.resolve(), directory):
-                yield from islice(_files(folder, follows_links=False), _MAX_LINKED_FILES)
+            if folder.is_symlink() and not _paths_overlap(folder.resolve(), directory):
+                yield from islice(_project_files(folder, follows_links=False), _MAX_LINKED_FILES)
 
 
-def _overlap(folder: Path, other: Path) -> bool:
+def _paths_overlap(folder: Path, other: Path) -> bool:
     return folder.is_relative_to(other) or other.is_relative_to(folder)
 
 
 def _is_test(file: Path) -> bool:
     """Checks whether a file is a pytest module. ``ab_test.py`` may define a view instead."""
     if file.name.endswith("_test.py"):
-        return "def test" in _text(file)
+        return "def test" in _read_text(file)
     return file.match("test_*.py") or file.name == "conftest.py"
 
 
-def _is_searched(folder: Path) -> bool:
+def _should_scan(folder: Path) -> bool:
     if folder.name.startswith(".") or folder.name in _SKIPPED_FOLDERS:
         return False
     is_environment = any(os.path.exists(folder / mark) for mark in ("pyvenv.cfg", "conda-meta"))
     return not (is_environment or is_project(folder))
 
 
-def _text(file: Path) -> str:
+def _read_text(file: Path) -> str:
     try:
         if not file.is_file() or file.stat().st_size > _MAX_FILE_BYTES:
             return ""
@@ -212,7 +214,7 @@ def syntax_tree(file: Path) -> ast.Module:
     """Parses a Python file. Returns an empty module if the file is invalid."""
     try:
         with warnings.catch_warnings(action="ignore"):
-            return ast.parse(_text(file))
+            return ast.parse(_read_text(file))
     except (SyntaxError, ValueError, RecursionError):
         return ast.Module([], [])
 
@@ -258,7 +260,7 @@ def _constructors(tree: ast.Module) -> dict[str, str]:
     return _KINDS | {a.asname: _KINDS[a.name] for a in aliases if a.asname and a.name in _KINDS}
 
 
-def _factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
+def _find_factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
     """Yields the name and resource kind of each function that returns a definition or model."""
     kinds = _constructors(tree)
     for function in (node for node in tree.body if isinstance(node, ast.FunctionDef)):
@@ -268,25 +270,25 @@ def _factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
                 yield function.name, kinds[_callee(returned)]
 
 
-def _definitions(
+def _find_definitions(
     tree: ast.Module, factories: Mapping[str, str]
 ) -> Iterator[tuple[ast.Call, str, str]]:
     """Yields ``(call, kind, name)`` for each definition or model created at import time."""
     kinds = _constructors(tree)
-    for call in _calls(tree):
+    for call in _import_time_calls(tree):
         callee = _callee(call)
         if callee in kinds:
-            name = _name(call)
+            name = _name_argument(call)
             yield call, kinds[callee], name if kinds[callee] == FAMILY else short_name(name)
         elif callee in factories:
             yield call, factories[callee], ""
         elif callee == "replace" and any(kw.arg == "family" for kw in call.keywords):
-            yield call, FAMILY, _name(call)
+            yield call, FAMILY, _name_argument(call)
         elif callee == "replace" and kinds and any(kw.arg == "name" for kw in call.keywords):
             yield call, "renamed copy", ""
 
 
-def _calls(node: ast.AST) -> Iterator[ast.Call]:
+def _import_time_calls(node: ast.AST) -> Iterator[ast.Call]:
     """Yields the calls outside functions and ``if __name__ == "__main__"`` blocks."""
     stack = [node]  # generated code can be too deep for recursion
     while stack:
@@ -303,14 +305,16 @@ def _callee(call: ast.Call) -> str:
     return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
 
 
-def _name(call: ast.Call) -> str:
+def _name_argument(call: ast.Call) -> str:
     values = [*(w.value for w in call.keywords if w.arg in ("name", "family")), *call.args[:1]]
     return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
 
 
-def _resources(file: Path, directory: Path, loaded: Iterable[Path]) -> Iterator[UnappliedResource]:
+def _scan_resources(
+    file: Path, directory: Path, loaded: Iterable[Path]
+) -> Iterator[UnappliedResource]:
     """Yields the resources in a file that apply skips, comparing them with ``loaded`` files."""
-    text = _text(file)
+    text = _read_text(file)
     if not _RESOURCE.search(text):
         return
     stem = file.name.partition(".")[0]
@@ -322,7 +326,9 @@ def _resources(file: Path, directory: Path, loaded: Iterable[Path]) -> Iterator[
     except BadInput:
         yield UnappliedResource(file, 0, "content", "", hint)
         return
-    applied = {d.address: d.data for each in loaded for d in read_documents(_text(each), str(each))}
+    applied = {
+        d.address: d.data for each in loaded for d in read_documents(_read_text(each), str(each))
+    }
     for document in (each for each in documents if each.address):
         kind, _, name = document.address.partition("/")
         line = document.node.start_mark.line + 1
@@ -330,6 +336,6 @@ def _resources(file: Path, directory: Path, loaded: Iterable[Path]) -> Iterator[
         if is_misnamed:
             yield UnappliedResource(file, line, document.address, "", hint)
         elif applied.get(document.address, document.data) != document.data:
-            yield UnappliedResource(file, line, document.address, "", _OTHER_VERSION)
+            yield UnappliedResource(file, line, document.address, "", _CONFLICT_HINT)
         else:
             yield UnappliedResource(file, line, kind, name, hint)

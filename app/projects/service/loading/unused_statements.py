@@ -22,20 +22,20 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
                     f"{file}:{node.lineno}: {name}() returns a changed copy, which is not used. "
                     "Assign the result."
                 )
-    for name, line in _late_changes(tree).items():
+    for name, line in _find_late_mutations(tree).items():
         yield (
             f"{file}:{line}: {name} is changed after a definition has copied it, so that "
             "definition is not affected. Move this line above the definition."
         )
 
 
-def _late_changes(tree: ast.Module) -> dict[str, int]:
+def _find_late_mutations(tree: ast.Module) -> dict[str, int]:
     """Finds mutations made after a definition copied a variable. Maps each name to its line."""
     copied: set[str] = set()
     changes: dict[str, int] = {}
     for statement in tree.body:
         nodes = list(ast.walk(statement))
-        changed = [name for node in nodes if (name := _changed_variable(node))]
+        changed = [name for node in nodes if (name := _mutated_variable(node))]
         changes |= {name.id: name.lineno for name in changed if name.id in copied}
         for node in nodes:
             match node:
@@ -47,7 +47,7 @@ def _late_changes(tree: ast.Module) -> dict[str, int]:
     return changes
 
 
-def _changed_variable(node: ast.AST) -> ast.Name | None:
+def _mutated_variable(node: ast.AST) -> ast.Name | None:
     match node:
         case ast.Subscript(ast.Name() as name, ctx=ast.Store() | ast.Del()):
             return name

@@ -89,7 +89,7 @@ def _strongest_columns(
         if label not in screening.left_out:
             columns.setdefault(label, column)
     values = {name: numbers(column) for name, column in columns.items()}
-    return TrialModel(values, evidence.outcomes).strongest()
+    return TrialModel(values, evidence.outcomes).top_features()
 
 
 def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> Iterator[str]:

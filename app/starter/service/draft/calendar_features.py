@@ -31,7 +31,7 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     return {part: f"{time_expression}.{part}()" for part in parts}
 
 
-def repeats_part(table: Table, time: str, part: str) -> bool:
+def duplicates_calendar_feature(table: Table, time: str, part: str) -> bool:
     """Checks whether an existing column duplicates the calendar feature ``part``."""
     if part not in table.columns:
         return False

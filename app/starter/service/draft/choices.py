@@ -18,10 +18,14 @@ from tondo.app.starter.service.draft.calendar_steps import (
 from tondo.app.starter.service.draft.effects import require_kept, require_key, require_links
 from tondo.app.starter.service.draft.forecast_notes import forecast_notes, lagged_table_notes
 from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.horizons import Separation, named_horizon, separate
+from tondo.app.starter.service.draft.horizons import (
+    Separation,
+    choose_separation,
+    horizon_from_name,
+)
 from tondo.app.starter.service.draft.ids import as_key, is_category, is_named_id
-from tondo.app.starter.service.draft.inputs import drop_determining, usable_columns, without_totals
-from tondo.app.starter.service.draft.key_names import is_id_name, names_a_person
+from tondo.app.starter.service.draft.inputs import drop_joint_leaks, usable_columns, without_totals
+from tondo.app.starter.service.draft.key_names import is_id_name, is_person_name
 from tondo.app.starter.service.draft.key_warnings import distant_subject_notes, reused_id_notes
 from tondo.app.starter.service.draft.leaks import Evidence
 from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
@@ -33,7 +37,7 @@ from tondo.app.starter.service.draft.measures import (
     key_codes,
     numbers,
 )
-from tondo.app.starter.service.draft.memorizing import find_memorized
+from tondo.app.starter.service.draft.memorizing import find_memorized_groups
 from tondo.app.starter.service.draft.mixed_rows import mixed_row_notes
 from tondo.app.starter.service.draft.omissions import explain_omissions
 from tondo.app.starter.service.draft.outcomes import Outcome, outcome_of
@@ -67,7 +71,7 @@ from tondo.app.starter.service.draft.unnamed_keys import (
     unnamed_keys,
 )
 from tondo.app.starter.service.draft.unused import link_notes, unused_tables
-from tondo.app.starter.service.draft.views import Facts, History, usual_window
+from tondo.app.starter.service.draft.views import Facts, History, default_window
 
 _View = TypeVar("_View", History, Facts)
 _MAX_NUMERIC_COLUMNS, _MAX_HISTORIES = 3, 3
@@ -199,9 +203,9 @@ def choose(
     if ahead:
         entity_keys = [series]
     else:
-        columns, facts = drop_determining(main, time, columns, ids, related, screening)
+        columns, facts = drop_joint_leaks(main, time, columns, ids, related, screening)
         facts = [*related.with_own_sources(facts)]
-        entity_keys = _entities(main, columns, id_keys, subject) if time else []
+        entity_keys = _find_entity_keys(main, columns, id_keys, subject) if time else []
         explicit_key = _with_tenants(guidance.key, id_keys)
         if (
             time
@@ -214,7 +218,7 @@ def choose(
     time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
     # Use lagged labels, unless the label's horizon exceeds the forecast horizon.
-    reads_label = bool(ahead) and named_horizon(main, time, label) <= ahead
+    reads_label = bool(ahead) and horizon_from_name(main, time, label) <= ahead
     classes = {}
     if reads_label and outcome.column.dtype == "str":
         classes[label] = counted_values(outcome.column)
@@ -231,12 +235,12 @@ def choose(
     histories = [
         *(
             replace(each, categories=classes)
-            for each in _own_histories(main, time, entity_keys, quantities)
+            for each in _main_table_histories(main, time, entity_keys, quantities)
         ),
         *(_without_suspects(each, screening) for each in related.histories),
     ]
     histories = [with_steady_windows(history, main, time, lag) for history in histories]
-    by, split_notes = _split(main, outcome, time, subject)
+    by, split_notes = _choose_split(main, outcome, time, subject)
     if by and not subject and main.is_complete and repeat_by_chance(main, by):
         by = [unused_name("row_number", main.columns)]
         main = with_row_number(main, by[0])
@@ -258,7 +262,7 @@ def choose(
         inputs = [*_inputs(main, columns, ids, by, keys, lookup_only, screening)]
     if not (ahead or guidance.key):
         candidates = [n for n in candidates if n not in screening.suspects]
-        if memorized := find_memorized(main, outcome, inputs, candidates, by=by, time=time):
+        if memorized := find_memorized_groups(main, outcome, inputs, candidates, by=by, time=time):
             # Names have already decided about subjects, and about ids that a model may learn.
             is_decided = (subject and by == subject.key) or (by and ids.issuperset(memorized.key))
             is_held_out = memorized.is_subject and not is_decided
@@ -272,7 +276,7 @@ def choose(
         unnamed = [n for n in columns if (name, n) in candidate_routes.ids and n not in ids]
         subjects = [each for each in entity_keys if each != (SERIES,)]
         keys_to_try = subjects or [(n,) for n in unnamed[:_MAX_HISTORIES]]
-        separation = separate(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
+        separation = choose_separation(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
         split_notes += separation.notes
         if by := separation.by:
             inputs = _without_group_names(main, inputs, by, screening)
@@ -407,7 +411,7 @@ def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]])
     return tuple(dict.fromkeys(part for name in key for part in whole_keys.get(name, (name,))))
 
 
-def _entities(
+def _find_entity_keys(
     main: Table, columns: Sequence[str], ids: Mapping[str, tuple[str, ...]], subject: Subject | None
 ) -> list[tuple[str, ...]]:
     """Returns the keys of entities, such as customers, that appear in several rows."""
@@ -420,15 +424,15 @@ def _entities(
     return keys
 
 
-def _own_histories(
+def _main_table_histories(
     main: Table, time: str, keys: Sequence[tuple[str, ...]], quantities: Sequence[str]
 ) -> Iterator[History]:
     for key in keys:
-        window = usual_window(main.columns[time], count_groups(key_codes(main, key)))
+        window = default_window(main.columns[time], count_groups(key_codes(main, key)))
         yield History(key, key, main, time, [window], quantities[:_MAX_NUMERIC_COLUMNS])
 
 
-def _split(
+def _choose_split(
     main: Table, outcome: Outcome, time: str, subject: Subject | None
 ) -> tuple[Sequence[str], list[str]]:
     """Returns the columns for a random split (empty for a time-based split) and notes."""
@@ -482,14 +486,14 @@ def _inputs(
         column = main.columns[name]
         is_split_key = name in by and len(by) == 1
         # A model should judge people by what is known about them, and not learn who they are.
-        is_hidden = is_split_key or name in lookup_only or names_a_person(name)
+        is_hidden = is_split_key or name in lookup_only or is_person_name(name)
         if name not in ids or (is_category(column) and not is_hidden):
             yield name
         elif name not in keys:
             is_doubtful = column.dtype == "int" and not is_id_name(name)
             as_number = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
             screening.leave_out(main.name, name, f"it is an id{as_number}")
-        elif not (is_split_key or names_a_person(name) or column.is_unique):
+        elif not (is_split_key or is_person_name(name) or column.is_unique):
             screening.note(f"{name} is only used to look up features, and not as a category.")
 
 

@@ -14,7 +14,7 @@ MARGIN = 2 * HOUR
 """Offsets lag and window boundaries so that daylight saving never moves a row across one."""
 
 
-def moves_with_clocks(table: Table, time: str) -> bool:
+def follows_daylight_saving(table: Table, time: str) -> bool:
     """Checks whether all rows share a local time of day subject to daylight saving."""
     if not time:
         return False

@@ -25,7 +25,7 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     command-line option for hints, such as ``--predict``. Raises BadInput if no column or several
     match, or if the column could not be read.
     """
-    matches = _matches(tables, spelling)
+    matches = _find_matches(tables, spelling)
     if not matches:
         column_names = [name for table in tables for name in table.columns]
         hint = did_you_mean(normalize_name(spelling.rpartition(".")[2]), column_names, "columns")
@@ -73,14 +73,14 @@ def _header_mismatch_hint(tables: Sequence[Table], table: Table) -> str:
     )
 
 
-def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
+def _find_matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
     """Returns the columns that best match a name, including excluded columns."""
     matches = [
         (distance, table, name)
         for table in tables
         for name in (*table.columns, *table.left_out)
         for text in _without_table(table.name, table.path, spelling)
-        if (distance := _distance(text, name, table.headers.get(name, name))) is not None
+        if (distance := _match_distance(text, name, table.headers.get(name, name))) is not None
     ]
     # Each table competes with its own best match: that one table writes Amount and another amount
     # does not show which of them is meant.
@@ -103,10 +103,10 @@ def find_table(tables: Sequence[Table], spelling: str) -> Table:
     return matches[0]
 
 
-def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
+def may_refer_to_column(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
     """Checks whether a user-supplied name matches a column, before its table is loaded."""
     texts = _without_table(table, path, spelling) if spelling else ()
-    return any(_distance(text, name, header) is not None for text in texts)
+    return any(_match_distance(text, name, header) is not None for text in texts)
 
 
 def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
@@ -126,7 +126,7 @@ _EXACT, _PLAIN, _FOLDED, _NO_UNIT = range(4)
 _UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
 
 
-def _distance(spelling: str, name: str, header: str) -> int | None:
+def _match_distance(spelling: str, name: str, header: str) -> int | None:
     """Ranks how closely a name matches a column: 0 is exact, and None is no match."""
     if spelling.strip() in (name, header):
         return _EXACT

@@ -56,7 +56,7 @@ class TableTypes:
     unread_times: list[UnreadTime]
 
 
-def table_types(
+def infer_table_types(
     columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
@@ -65,11 +65,13 @@ def table_types(
     notes = []
     is_order_named = format.dates is not None
     if format.dates is None:
-        order, note = date_order([(raw, _context(raw, format), values[raw.name]) for raw in dated])
+        order, note = date_order(
+            [(raw, _parse_context(raw, format), values[raw.name]) for raw in dated]
+        )
         format = replace(format, dates=order)
         notes += [note] if note else []
     if format.dates in ORDERS:
-        contexts = [(raw, _context(raw, format)) for raw in dated]
+        contexts = [(raw, _parse_context(raw, format)) for raw in dated]
         notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
     findings: dict[str, Finding] = {}
     unread, doubts = [], []
@@ -106,7 +108,7 @@ def table_types(
             has_times = any(each.dtype == "time" for each in findings.values())
             is_fixed = has_times and format.dates is not None
             reading = read_short_times(
-                raw, _context(raw, format), short[raw.name], is_fixed=is_fixed
+                raw, _parse_context(raw, format), short[raw.name], is_fixed=is_fixed
             )
             if not isinstance(reading, UnreadTime):
                 format, findings[raw.name] = replace(format, dates=reading[0]), reading[1]
@@ -130,7 +132,7 @@ def table_types(
     return TableTypes(findings, format, notes, unread)
 
 
-def _context(raw: RawColumn, format: Format) -> Column:
+def _parse_context(raw: RawColumn, format: Format) -> Column:
     """Returns the context for trial conversions. The time zone is checked later."""
     format = replace(format, times=format.times or "UTC")
     return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
@@ -144,7 +146,9 @@ def _infer_type(
         return Finding(None, raw.problem)
     typed = [_infer_from_typed(raw, part) for part in raw.typed]
     if values is not None:
-        typed.insert(0, _infer_from_text(raw, _context(raw, format), values, is_time, is_outcome))
+        typed.insert(
+            0, _infer_from_text(raw, _parse_context(raw, format), values, is_time, is_outcome)
+        )
     if not typed:
         return Finding(None, NO_VALUES)
     types = {finding.dtype for finding in typed}
@@ -214,7 +218,7 @@ def _as_times(
     """Tries to read a numeric column as times. Raises BadInput on failure if required."""
     if finding.unit or finding.dtype is None:
         return None
-    column = _context(raw, format)
+    column = _parse_context(raw, format)
     parts = [replace_values(raw.texts(), finding.read_as)] if raw.parts else []
     numbers = pa.concat_arrays(
         [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]

@@ -9,9 +9,9 @@ from dataclasses import replace
 import numpy as np
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.event_times import companions
+from tondo.app.starter.service.draft.event_times import null_indicator_columns
 from tondo.app.starter.service.draft.measures import correlation, numbers
-from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.past import PriorEvents
 from tondo.app.starter.service.draft.preparing import counted_values
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY
@@ -51,10 +51,10 @@ class OpenRows:
         # A row without an end has not been written again, so it never counts as open.
         is_later = pc.greater(end.values, start.values).fill_null(False)
         ends = replace(end, values=pc.if_else(is_later, end.values, start.values))
-        self._begun = Past(keys, query_times + 1, event_keys, start)
-        self._ended = Past(keys, query_times + 1, event_keys, ends)
+        self._begun = PriorEvents(keys, query_times + 1, event_keys, start)
+        self._ended = PriorEvents(keys, query_times + 1, event_keys, ends)
         self._counts = self._begun.count() - self._ended.count()
-        self._end, self._companions = end.name, companions(table, end)
+        self._end, self._companions = end.name, null_indicator_columns(table, end)
 
     def leak(self, column: Column, outcomes: Floats) -> str:
         """Returns the reason why a column may leak future data, or ""."""
@@ -64,7 +64,7 @@ class OpenRows:
         if column.name in self._companions:
             return f"it tells whether there is a {self._end}, which can come after the prediction"
         noise_threshold = _STANDARD_ERRORS / np.sqrt(is_open.sum())
-        for values in _signals(column):
+        for values in _numeric_encodings(column):
             sums = _sums(self._begun, values) - _sums(self._ended, values)
             means = (sums[is_open] / self._counts[is_open]).round(6)
             if any(abs(correlation(means, each)) > noise_threshold for each in outcomes[is_open].T):
@@ -75,7 +75,7 @@ class OpenRows:
         return ""
 
 
-def _signals(column: Column) -> Iterator[Floats]:
+def _numeric_encodings(column: Column) -> Iterator[Floats]:
     """Yields numeric encodings of a column: missingness, categories, rank and extremeness."""
     values = numbers(column)
     is_missing = np.isnan(values)
@@ -90,5 +90,5 @@ def _signals(column: Column) -> Iterator[Floats]:
         yield from (ranks, np.abs(ranks))
 
 
-def _sums(past: Past, values: Floats) -> Floats:
+def _sums(past: PriorEvents, values: Floats) -> Floats:
     return np.asarray(np.nan_to_num(past.mean(values)) * past.count())

@@ -80,16 +80,16 @@ def with_main_time(
     Prompts the user if it is unclear whether date parts such as year and month form the event time.
     Without confirmation, adds a note, or raises BadInput for a forecast.
     """
-    candidates = _candidates(table, label)
+    candidates = _find_candidate_parts(table, label)
     if time:
         for parts in candidates[:1]:
             distance = np.abs(numbers(parts.values) - numbers(table.columns[time]))
-            if _is_certain(table, parts) and (distance > 366 * DAY).mean() > 0.2:
+            if _is_clearly_event_time(table, parts) and (distance > 366 * DAY).mean() > 0.2:
                 note = f"Check: if the time of a row is in {parts}, not {time}, add"
                 table = replace(table, notes=[*table.notes, f"{note} {parts.option()}."])
         return table, time
     for parts in candidates:
-        if _is_certain(table, parts):
+        if _is_clearly_event_time(table, parts):
             return _add_event_time(table, parts, "If that is not the event time, add --time none.")
     if not candidates:
         return table, ""
@@ -114,9 +114,9 @@ def with_main_time(
 
 def with_linked_time(table: Table) -> Table:
     """Builds a linked table's event time from date parts, or adds a note if unsure."""
-    candidates = [] if time_of_events(table) else _candidates(table, "")
+    candidates = [] if time_of_events(table) else _find_candidate_parts(table, "")
     for parts in candidates:
-        if _is_certain(table, parts):
+        if _is_clearly_event_time(table, parts):
             hint = f"If that is not the event time, add --time {table.name}=none."
             return _add_event_time(table, parts, hint)[0]
     notes = [
@@ -136,7 +136,7 @@ def _add_event_time(table: Table, parts: TimeParts, hint: str = "") -> tuple[Tab
     return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name
 
 
-def _candidates(table: Table, label: str) -> list[TimeParts]:
+def _find_candidate_parts(table: Table, label: str) -> list[TimeParts]:
     """Returns candidate date parts, most precise first, except attributes like birth year."""
     candidates = [
         parts
@@ -146,7 +146,7 @@ def _candidates(table: Table, label: str) -> list[TimeParts]:
     return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct))
 
 
-def _is_certain(table: Table, parts: TimeParts) -> bool:
+def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
     """Checks whether the date parts are clearly the event time.
 
     A year alone may be a car's model year, unless the same entities are measured every year.

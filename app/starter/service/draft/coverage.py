@@ -42,7 +42,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
         table = view.table
         if isinstance(view, Facts):
             rows = matching_rows(columns_of(main, view.columns), columns_of(table, view.keys))
-            if period := _longest_run(numbers(main.columns[time]), rows < 0):
+            if period := _describe_missing_period(numbers(main.columns[time]), rows < 0):
                 yield (
                     f"Check: {table.name} has no match for the rows of {main.name} {period}. If "
                     "its export is incomplete, those rows will be missing features."
@@ -67,16 +67,17 @@ def _gap_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     min_gap = max((1.5 if is_regular else 4) * typical_gap, _MIN_GAP_FRACTION * (end - start))
     holes = []
     if times[0] - start > min_gap and (predictions < times[0]).mean() > _MIN_GAP_FRACTION:
-        holes.append(f"before {_date(times[0])}")
+        holes.append(f"before {_format_date(times[0])}")
     overlaps = np.minimum(times[1:], end) - np.maximum(times[:-1], start)
     for index in np.flatnonzero(overlaps > min_gap)[:3]:
-        holes.append(f"between {_date(times[index])} and {_date(times[index + 1])}")
+        holes.append(f"between {_format_date(times[index])} and {_format_date(times[index + 1])}")
     if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _MIN_GAP_FRACTION:
-        holes.append(f"after {_date(times[-1])}")
+        holes.append(f"after {_format_date(times[-1])}")
     if holes:
         yield (
             f"Check: {table.name} has no rows {' or '.join(holes)}, but the labels run from "
-            f"{_date(start)} to {_date(end)}. If its export is incomplete, its counts are too low "
+            f"{_format_date(start)} to {_format_date(end)}. If its export is incomplete, "
+            "its counts are too low "
             "and its latest values stale: add the missing rows, and run init again."
         )
 
@@ -88,11 +89,15 @@ def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> 
     for column in columns_of(table, [*dict.fromkeys([*names, *ids])]):
         is_id = column.name in ids
         change = ""
-        if period := _longest_run(times, np.asarray(column.values.is_null(nan_is_null=True))):
+        if period := _describe_missing_period(
+            times, np.asarray(column.values.is_null(nan_is_null=True))
+        ):
             change = f"is empty in all rows {period}"
         elif is_number(column) and not is_id:
-            change = _scale_change(times, numbers(column))
-        change = change or _largest_change(times[rows], column.values.take(rows), is_id=is_id)
+            change = _describe_scale_change(times, numbers(column))
+        change = change or _describe_largest_change(
+            times[rows], column.values.take(rows), is_id=is_id
+        )
         if change and not is_calendar_part(column.name):
             changes.append(f"{column.name} {change}")
     if changes:
@@ -102,7 +107,7 @@ def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> 
         )
 
 
-def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
+def _describe_largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
     """Describes the most abrupt change in time-sorted values, or returns ""."""
     cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUTS)]))
     width, changes = len(times) // 5, []
@@ -112,11 +117,11 @@ def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
         start = np.searchsorted(times, times[max(0, cut - width)])
         stop = np.searchsorted(times, times[min(len(times) - 1, end + width)], "right")
         if change := abrupt_change(values[start:cut], values[end:stop], is_id=is_id):
-            changes.append((change.size, f"{change.text} around {_date(times[cut])}"))
+            changes.append((change.size, f"{change.text} around {_format_date(times[cut])}"))
     return max(changes)[1] if changes else ""
 
 
-def _longest_run(times: Floats, is_missing: Mask) -> str:
+def _describe_missing_period(times: Floats, is_missing: Mask) -> str:
     """Describes the longest run of missing values, or returns "" if it may be chance."""
     is_timed = is_plausible(times)
     times, is_missing = times[is_timed], is_missing[is_timed]
@@ -130,10 +135,10 @@ def _longest_run(times: Floats, is_missing: Mask) -> str:
     run = missing[runs == np.bincount(runs).argmax()]
     if len(run) < _MIN_GAP_FRACTION * len(times) or is_missing.mean() ** len(run) > _MAX_P_VALUE:
         return ""
-    return f"from {_date(run.min())} to {_date(run.max())}"
+    return f"from {_format_date(run.min())} to {_format_date(run.max())}"
 
 
-def _scale_change(times: Floats, values: Floats) -> str:
+def _describe_scale_change(times: Floats, values: Floats) -> str:
     """Describes a sustained change in the values' magnitude, or returns ""."""
     rows = np.flatnonzero(is_plausible(times) & (np.abs(values) > 0))
     count = min(_SLICES, len(rows) // _SLICE_ROWS)
@@ -147,10 +152,10 @@ def _scale_change(times: Floats, values: Floats) -> str:
         if is_later and (differ_in_scale(old, new) or differ_in_scale(new, old)):
             return (
                 f"jumps from about {np.median(old):,.6g} to {np.median(new):,.6g} around "
-                f"{_date(times[after[0]])}"
+                f"{_format_date(times[after[0]])}"
             )
     return ""
 
 
-def _date(time: float) -> str:
+def _format_date(time: float) -> str:
     return str(np.datetime64(int(time // DAY), "D"))

@@ -18,10 +18,10 @@ LARGEST_NUMBER = float(np.finfo(np.float32).max)
 SCIENTIFIC = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
 ROUNDED = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
 """Matches a long number that a spreadsheet has rounded to scientific notation."""
-EXPORT_IN_FULL = "Export the column again as text, with all its digits."
+REEXPORT_HINT = "Export the column again as text, with all its digits."
 
 
-def first_cell(raw: RawColumn, pattern: str) -> str:
+def describe_first_match(raw: RawColumn, pattern: str) -> str:
     """Describes the first cell that matches a regular expression, or returns ""."""
     for part in raw.parts:
         if (index := pc.index(pc.match_substring_regex(part.texts, pattern), True).as_py()) >= 0:
@@ -34,10 +34,10 @@ def damaged_code_notes(raw: RawColumn, finding: Finding) -> Iterator[str]:
     """Warns about codes that were rounded or have two forms, such as 000142 and 142."""
     if finding.dtype != "str" or not raw.parts:
         return
-    if cell := first_cell(raw, ROUNDED):
+    if cell := describe_first_match(raw, ROUNDED):
         yield (
             f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
-            f"different ids may be merged, and joins on it may fail. {EXPORT_IN_FULL}"
+            f"different ids may be merged, and joins on it may fail. {REEXPORT_HINT}"
         )
     texts = raw.texts().drop_null().unique()
     texts = texts.filter(pc.invert(pc.is_in(texts, pa.array([*finding.read_as], pa.string()))))

@@ -6,9 +6,12 @@ import keyword
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from tondo.app.starter.service.draft.calendar_features import calendar_features, repeats_part
+from tondo.app.starter.service.draft.calendar_features import (
+    calendar_features,
+    duplicates_calendar_feature,
+)
 from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.clock_changes import MARGIN, moves_with_clocks
+from tondo.app.starter.service.draft.clock_changes import MARGIN, follows_daylight_saving
 from tondo.app.starter.service.draft.key_names import row_name, subject
 from tondo.app.starter.service.draft.measures import is_unique
 from tondo.app.starter.service.draft.preparing import unused_name
@@ -51,7 +54,7 @@ class DefinitionsFile:
         self._taken |= set(self._sources)
         self._entities: dict[tuple[str, str], str] = {}
         self._views: dict[str, str] = {}
-        self._needs_margin = choices.ahead % DAY == 0 and moves_with_clocks(
+        self._needs_margin = choices.ahead % DAY == 0 and follows_daylight_saving(
             choices.main, choices.time
         )
         self.view_names = [self._view(view) for view in choices.views]
@@ -59,12 +62,12 @@ class DefinitionsFile:
         parts += [self._source(table, time) for table, time in choices.sources().values()]
         parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
         members = [*self._members()]
-        if request := _request(choices, name):
+        if request := _render_request_view(choices, name):
             parts.append(request)
             members.append(f"this_{name}")
-        lag = _span(choices.ahead) if choices.ahead else ""
+        lag = _render_duration(choices.ahead) if choices.ahead else ""
         lag += _PLUS_MARGIN if lag and self._needs_margin else ""
-        parts.append(_service(f"{name}_inputs", members, lag))
+        parts.append(_render_service(f"{name}_inputs", members, lag))
         if any(_PLUS_MARGIN in part for part in parts):
             parts.insert(0, _MARGIN_DEFINITION)
         imports = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
@@ -110,21 +113,21 @@ class DefinitionsFile:
             self._needs_margin
             and isinstance(view, History)
             and max(view.windows, default=0) >= DAY
-            and moves_with_clocks(view.table, view.time)
+            and follows_daylight_saving(view.table, view.time)
         )
         # The margin of a lag already moves both ends of a window.
         margin = _PLUS_MARGIN if has_daily_windows and not self._choices.ahead else ""
         if isinstance(view, Facts):
             features = _facts(view)
         elif view.table.name == self._choices.main.name:
-            features = _own_history(view, margin, is_forecast=bool(self._choices.ahead))
+            features = _main_history_features(view, margin, is_forecast=bool(self._choices.ahead))
         else:
-            features = _linked_history(
+            features = _linked_history_features(
                 view, margin, is_predicted_once=is_unique(self._choices.main, view.columns)
             )
         head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
         if has_daily_windows and isinstance(view, History):
-            head += f"    hop={_span(min(HOUR, default_hop(min(view.windows))))},\n"
+            head += f"    hop={_render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
         if text not in self._views:
             topic = _entity_name(view.keys, view.table)
@@ -167,10 +170,12 @@ def _period(history: History, margin: str = "") -> tuple[str, str]:
 
 
 def _window_parts(window: int, margin: str) -> tuple[str, str]:
-    return f"_{duration(window).replace(' ', '')}", f".over({_span(window)}{margin})"
+    return f"_{duration(window).replace(' ', '')}", f".over({_render_duration(window)}{margin})"
 
 
-def _own_history(history: History, margin: str, *, is_forecast: bool) -> Iterator[Feature]:
+def _main_history_features(
+    history: History, margin: str, *, is_forecast: bool
+) -> Iterator[Feature]:
     length, over = _period(history, margin)
     yield count_name(history), f"f.count(){over}"
     for name in history.numbers:
@@ -184,7 +189,9 @@ def _own_history(history: History, margin: str, *, is_forecast: bool) -> Iterato
         yield f"{name}_last", f"f.last({_column(name)})"
 
 
-def _linked_history(history: History, margin: str, *, is_predicted_once: bool) -> Iterator[Feature]:
+def _linked_history_features(
+    history: History, margin: str, *, is_predicted_once: bool
+) -> Iterator[Feature]:
     """Yields the features that aggregate a linked table's events.
 
     A windowed history includes an all-time count only if each entity is predicted once. Otherwise,
@@ -226,7 +233,7 @@ def _facts(facts: Facts) -> Iterator[Feature]:
         else:
             yield feature, f"f.last({value})"
         if column.dtype == "time":
-            yield _age(name)
+            yield _age_feature(name)
 
 
 def _current_value(name: str, value: str) -> Iterator[Feature]:
@@ -242,14 +249,14 @@ def _current_value(name: str, value: str) -> Iterator[Feature]:
 
 def _days_since(time: str, name: str) -> Iterator[Feature]:
     yield name, f"f.last({_column(time)})"
-    yield _age(name)
+    yield _age_feature(name)
 
 
-def _age(name: str) -> Feature:
+def _age_feature(name: str) -> Feature:
     return f"days_since_{name}", f'(f.query_time() - f.ref("{word(name)}")) / f.days(1)'
 
 
-def _request(choices: Choices, name: str) -> str:
+def _render_request_view(choices: Choices, name: str) -> str:
     """Generates the code for the request view, with input and calendar features."""
     features = [*request_features(choices)]
     if choices.time:
@@ -258,7 +265,7 @@ def _request(choices: Choices, name: str) -> str:
         for part, text in calendar.items():
             if part not in input_names:
                 features.append((part, text))
-            elif not repeats_part(choices.main, choices.time, part):
+            elif not duplicates_calendar_feature(choices.main, choices.time, part):
                 features.append((f"{part}_of_request", text))
     if not features:
         return ""
@@ -283,7 +290,7 @@ def request_features(choices: Choices) -> Iterator[Feature]:
             yield word(name), _value(name, choices.categories)
 
 
-def _service(name: str, members: Sequence[str], lag: str) -> str:
+def _render_service(name: str, members: Sequence[str], lag: str) -> str:
     lag = f", lag={lag}" if lag else ""
     service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}]{lag})'
     if len(service) <= WIDTH:
@@ -307,15 +314,15 @@ def _format_entries(features: Iterable[Feature]) -> str:
     expressions: dict[str, str] = {}
     for name, expression in features:
         expressions[unused_name(word(name), expressions)] = expression
-    return "".join(_entry(name, expression) for name, expression in expressions.items())
+    return "".join(_format_entry(name, expression) for name, expression in expressions.items())
 
 
-def _entry(name: str, expression: str) -> str:
+def _format_entry(name: str, expression: str) -> str:
     if len(f'"{name}": {expression},') <= WIDTH:
         return f'        "{name}": {expression},\n'
     return f'        "{name}": (\n            {expression}\n        ),\n'
 
 
-def _span(window: int) -> str:
+def _render_duration(window: int) -> str:
     unit, size = next((u, s) for u, s in _UNITS if window % s == 0)
     return f"f.{unit}({window // size})"

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.file_rows import FileRows
 from tondo.app.starter.service.draft.findings import NO_VALUES
 from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import is_own_key, names_a_row_number
+from tondo.app.starter.service.draft.key_names import is_own_key, is_row_number_name
 from tondo.app.starter.service.draft.measures import (
     Ints,
     combine_codes,
@@ -49,7 +49,7 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     count = table.rows - len(unique_rows)
     summary = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
     id_column = next(
-        (c.name for c in scalars if _identifies(as_key(take(c, unique_rows)), table)), ""
+        (c.name for c in scalars if _identifies_rows(as_key(take(c, unique_rows)), table)), ""
     )
     unread = [
         n
@@ -98,11 +98,11 @@ def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
 
 
 def _is_counter(column: Column, table: Table) -> bool:
-    is_named = names_a_row_number(column.name) and not is_own_key(column.name, table.name)
+    is_named = is_row_number_name(column.name) and not is_own_key(column.name, table.name)
     return is_named and column.dtype == "int" and column.is_unique
 
 
-def _identifies(column: Column, table: Table) -> bool:
+def _identifies_rows(column: Column, table: Table) -> bool:
     """Checks whether a column is an id or a time that only true duplicates would share."""
     rows = len(column.values)
     if column.distinct < _NEARLY_ALL * rows:

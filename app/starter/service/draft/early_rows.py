@@ -8,16 +8,18 @@ import numpy as np
 
 from tondo.app.starter.service.draft.leaks import Evidence
 from tondo.app.starter.service.draft.measures import numbers, take
-from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.past import PriorEvents
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR, MINUTE
 
 _PERIODS = {"minute": MINUTE, "hour": HOUR, "day": DAY, "week": 7 * DAY}
-_MIN_EXPLAINED, _CHANCE = 0.02, 30
+_MIN_EXPLAINED, _NOISE_TERM = 0.02, 30
 """The explained variance must exceed a fixed minimum plus a noise term divided by row count."""
 
 
-def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence: Evidence) -> str:
+def recent_row_note(
+    table: str, columns: Sequence[Column], past: PriorEvents, evidence: Evidence
+) -> str:
     """Warns if rows just before a prediction are far more predictive than older rows."""
 
     def explained(start: int, end: int) -> float:
@@ -25,7 +27,7 @@ def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence:
         rows = np.where(counts > 0, past.latest(end), -1)
         return max(map(evidence.explained, [counts, *(numbers(take(c, rows)) for c in columns)]))
 
-    limit = _MIN_EXPLAINED + _CHANCE / len(evidence.rows)
+    limit = _MIN_EXPLAINED + _NOISE_TERM / len(evidence.rows)
     for period, length in _PERIODS.items():
         if (recent := explained(-length, 0)) <= limit:
             continue

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.further_links import joined_with
+from tondo.app.starter.service.draft.further_links import equivalent_columns
 from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
 from tondo.app.starter.service.draft.routes import Routes
 from tondo.app.starter.service.draft.screening import Screening
@@ -20,7 +20,7 @@ def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str])
             useful.add(routes.previous[name])
     for source, target in guidance.links:
         # Two columns are also connected if both are joined with a third.
-        joined = joined_with(source, routes.followed)
+        joined = equivalent_columns(source, routes.followed)
         if target in joined and any(b in joined and b[0] in useful for _, b in routes.followed):
             continue
         tables = [target[0], source[0]]

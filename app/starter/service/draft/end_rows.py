@@ -16,7 +16,7 @@ from tondo.training.leaks import LEAK_THRESHOLD, explained_variance
 _MIN_ROWS, _MAX_ROWS = 30, 50_000
 
 
-class EndRows:
+class EndRowLeakDetector:
     """Detects leaks by comparing each entity's first and last rows with its other rows.
 
     Rows are sorted by event time, or else kept in file order. Columns passed to the methods must be

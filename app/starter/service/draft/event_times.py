@@ -22,7 +22,7 @@ from tondo.features.durations import DAY
 _MAX_EVENT_SPREAD = 60 * DAY
 """The maximum gap between an event's timestamps. Older ones are entity attributes."""
 _NEARLY_ALL = 0.98
-_SAMPLE = 20_000
+_SAMPLE_SIZE = 20_000
 _BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
 _DEATH = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
 _UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
@@ -61,7 +61,7 @@ def is_period_of(column: Column, time: Column) -> bool:
     """Checks whether ``column`` is ``time`` rounded to an hour, day, week, month or year."""
     if not 1 < column.distinct < time.distinct:
         return False
-    sample = slice(None, None, max(1, len(time.values) // _SAMPLE))
+    sample = slice(None, None, max(1, len(time.values) // _SAMPLE_SIZE))
     periods, times = numbers(column)[sample], numbers(time)[sample]
     rows = np.flatnonzero(~np.isnan(times - periods))
     if not len(rows):
@@ -106,7 +106,7 @@ def late_time_reason(name: str, time: str) -> str:
     return f"it is often later than {time}{hint}"
 
 
-def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
+def fraction_later(column: Column, time: Column, *, or_equal: bool = False) -> float:
     """Returns the fraction of rows where ``column`` is after ``time``, ignoring nulls."""
     delay = numbers(column) - numbers(time)
     delay = delay[~np.isnan(delay)]
@@ -168,7 +168,7 @@ def _end_indicators(table: Table, start: Column, end: Column) -> list[str]:
     return names
 
 
-def companions(table: Table, time: Column) -> list[str]:
+def null_indicator_columns(table: Table, time: Column) -> list[str]:
     """Returns the columns that reveal whether ``time`` is null, like is_dead for died_at."""
     is_missing = np.isnan(numbers(time)).astype(np.float64)
     if not is_missing.any():

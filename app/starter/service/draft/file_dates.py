@@ -39,7 +39,7 @@ def date_order_notes(
 
     Raises BadInput if another order fits a file better, unless --dates was passed (``is_named``).
     """
-    files = [dates for raw, column in columns for dates in _by_file(raw, column)]
+    files = [dates for raw, column in columns for dates in _parse_dates_by_file(raw, column)]
     proven = [dates for dates in files if set(dates.by_order) == {order}]
     verified_paths = {dates.path for dates in proven}
     verified_paths |= {dates.path for dates in files if _fits_name(dates, order)}
@@ -65,7 +65,7 @@ def date_order_notes(
         )
 
 
-def _by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
+def _parse_dates_by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
     texts: dict[Path, list[pa.Array]] = {}
     for part in raw.parts:
         texts.setdefault(part.path, []).append(part.texts)
@@ -95,13 +95,13 @@ def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> st
         else:
             continue
         return (
-            f"covers {_period(current_times)} if it is {order} like other files, but "
-            f"{_period(times)} if it is {other}, {reason}"
+            f"covers {_format_date_range(current_times)} if it is {order} like other files, but "
+            f"{_format_date_range(times)} if it is {other}, {reason}"
         )
     return ""
 
 
-def _period(times: Times) -> str:
+def _format_date_range(times: Times) -> str:
     first, last = np.array([times.min(), times.max()], "datetime64[us]").astype("datetime64[D]")
     return str(first) if first == last else f"{first} to {last}"
 

@@ -12,7 +12,7 @@ from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.findings import Finding
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 
-_SAMPLE = 1_000
+_SAMPLE_SIZE = 1_000
 _OFFSET = r"\d:\d\d(?:[.,]\d+)? ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?)\s*$"
 
 
@@ -31,11 +31,11 @@ def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> 
                     )
 
 
-def require_one_decimal_sign(raw: RawColumn) -> None:
+def require_same_decimal_separator(raw: RawColumn) -> None:
     """Raises BadInput if a column's decimal separator differs between files."""
     examples: dict[str, str] = {}
     for part, separator in itertools.product(raw.parts if raw.files[1:] else (), ",."):
-        texts = part.texts.drop_null()[:_SAMPLE]
+        texts = part.texts.drop_null()[:_SAMPLE_SIZE]
         fractions = texts.filter(
             pc.match_substring_regex(texts, rf"^-?\d+[{separator}](\d\d?|\d{{4,}})$")
         )

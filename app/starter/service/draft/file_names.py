@@ -21,7 +21,7 @@ _PERIOD = re.compile(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|wee
 
 def file_name_notes(table: Table) -> Iterator[str]:
     """Warns if file names contain a period, region or similar that no column has."""
-    names = _names(table.files)
+    names = _relative_names(table.files)
     if len(set(names)) < 2 or all(map(_PIECE.search, names)):
         return
     words = [re.findall(r"\d+|[^\W\d_]+", name) for name in names]
@@ -50,7 +50,7 @@ def file_name_notes(table: Table) -> Iterator[str]:
         )
 
 
-def _names(files: Sequence[Path]) -> list[str]:
+def _relative_names(files: Sequence[Path]) -> list[str]:
     """Returns relative paths without file extensions or partition folders."""
     paths = [Path(os.path.abspath(path)) for path in files]
     partitions = {path.parent for path in paths if is_partition(path.parent)}

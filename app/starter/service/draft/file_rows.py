@@ -85,7 +85,7 @@ class FileRows:
             return False
         return count == len(self.files) or count == count_groups(self._in_file(self.compared))
 
-    def counts_rows(self, name: str) -> bool:
+    def is_row_counter(self, name: str) -> bool:
         """Checks whether a column is a row counter that restarts in each file."""
         column = self.table.columns[name]
         if column.dtype != "int" or column.values.null_count or column.is_unique:
@@ -110,14 +110,14 @@ class FileRows:
         """Returns the probability that two random rows match in the given columns."""
         return count_pairs(self.codes(names)) / max(1, count_pairs(self.codes([])))
 
-    def agree(self, name: str) -> bool:
+    def ids_agree_across_files(self, name: str) -> bool:
         """Checks whether rows with the same id in different files match in another column."""
         successors = self.successors([name])
         rows = np.flatnonzero(successors >= 0)
         for other in (each for each in self.compared if each != name and len(rows)):
             codes = self.codes([other])
             match_rate = float((codes[rows] == codes[successors[rows]]).mean())
-            if beyond_chance(match_rate, self.chance([other])) > _MIN_AGREEMENT:
+            if chance_corrected(match_rate, self.chance([other])) > _MIN_AGREEMENT:
                 return True
         return False
 
@@ -134,6 +134,6 @@ class FileRows:
         return combine_codes(self.codes(names), self.files)
 
 
-def beyond_chance(match_rate: float, chance: float) -> float:
+def chance_corrected(match_rate: float, chance: float) -> float:
     """Returns chance-corrected agreement: 0 at chance level and 1 if all values match."""
     return (match_rate - chance) / (1 - chance) if chance < 1 else 0.0

@@ -23,7 +23,7 @@ NO_VALUES = "it has no values"
 _MAX_MISTAKES = 8
 _MIN_ROWS = 10
 """The minimum number of rows needed to treat an unusual value as a mistake."""
-_NO_VALUE = pa.array(
+_NULL_MARKERS = pa.array(
     sorted(
         PLACEHOLDERS
         | {"", "na", "none", "nil", "unknown", "missing", "tbd"}
@@ -87,7 +87,7 @@ class Values:
         """Counts the values of a column."""
         distinct, counts = texts.drop_null().value_counts().flatten()
         trimmed = pc.utf8_trim_whitespace(distinct)
-        is_missing = pc.is_in(pc.utf8_lower(trimmed), _NO_VALUE)
+        is_missing = pc.is_in(pc.utf8_lower(trimmed), _NULL_MARKERS)
         is_new = pc.and_(is_missing, pc.invert(pc.is_in(trimmed, MISSING)))
         is_present = pc.invert(is_missing)
         return cls(
@@ -101,7 +101,7 @@ class Values:
         """The number of rows with a value."""
         return int(pc.sum(self.counts).as_py() or 0)
 
-    def rows_with(self, texts: Iterable[str]) -> int:
+    def count_rows_with(self, texts: Iterable[str]) -> int:
         """Counts the rows whose value is in ``texts``."""
         chosen = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
         return int(pc.sum(self.counts.filter(chosen)).as_py() or 0)
@@ -117,11 +117,11 @@ class Values:
             pc.invert(pc.is_in(self.texts, pa.array(list(texts), pa.string())))
         )
 
-    def mistakes(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
+    def find_invalid(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
         """Returns the first strings that ``parse`` rejects, and whether they are rare."""
         errors: dict[str, BadColumn] = {}
         max_bad_rows = max(2, RARE * self.rows) if self.rows >= _MIN_ROWS else 0
-        while len(errors) <= _MAX_MISTAKES and self.rows_with(errors) <= max_bad_rows:
+        while len(errors) <= _MAX_MISTAKES and self.count_rows_with(errors) <= max_bad_rows:
             texts = self.without(errors)
             try:
                 parse(texts)

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from tondo.app.starter.service.draft.calendar_steps import step_lengths
-from tondo.app.starter.service.draft.clock_changes import MARGIN, moves_with_clocks
+from tondo.app.starter.service.draft.clock_changes import MARGIN, follows_daylight_saving
 from tondo.app.starter.service.draft.future_times import is_plausible
 from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.horizons import duration_text
 from tondo.app.starter.service.draft.measures import numbers
-from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.past import PriorEvents
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.views import Facts, History
@@ -57,8 +57,8 @@ def _newest_row_notes(
 ) -> Iterator[str]:
     """Yields a note that expresses the feature lag as a number of rows."""
     keys, times = [table.columns[name] for name in series], table.columns[time]
-    past = Past(keys, numbers(times), keys, times)
-    edge = -lag - (MARGIN if lag % DAY == 0 and moves_with_clocks(table, time) else 0)
+    past = PriorEvents(keys, numbers(times), keys, times)
+    edge = -lag - (MARGIN if lag % DAY == 0 and follows_daylight_saving(table, time) else 0)
     distances = past.count(edge)[past.count(end=edge) > 0] + 1
     if not len(distances):
         return

@@ -16,12 +16,12 @@ Terms = Mapping[tuple[str, ...], Floats]
 
 _MIN_ROWS, _MIN_CLASS_ROWS = 40, 30
 _ROWS_PER_TERM = 4
-_SHORTLIST = 10
+_SHORTLIST_SIZE = 10
 _MIN_FIT_FRACTION = 0.9
 """The fraction of rows that a formula must fit; the others may be typos or special cases."""
-_ROUNDING = 0.015
+_ROUNDING_TOLERANCE = 0.015
 """The error attributable to rounding, as a fraction of the outcome's spread."""
-_EXCEPTIONS = 0.01
+_MAX_VIOLATION_FRACTION = 0.01
 """The maximum fraction of a class's rows that may violate a rule."""
 _MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
 _MAX_CLASSES, _MAX_CONDITIONS, _MAX_LOOKUPS = 6, 3, 25
@@ -45,13 +45,13 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
         positive = {name: values[is_positive] for name, values in quantities.items()}
         # The plain terms stand in for factors such as (1 - discount).
         trials.append(
-            ({**_logs(positive), **_linear_terms(positive)}, np.log(outcome[is_positive]))
+            ({**_log_terms(positive), **_linear_terms(positive)}, np.log(outcome[is_positive]))
         )
     is_complete = ~np.isnan(
         np.column_stack([quantities[name] for name in candidates] or [outcome])
     ).any(1)
     for terms, target in trials:
-        if names := _minimal_columns(terms, target, _fits):
+        if names := _minimal_columns(terms, target, _is_linear_fit):
             return names
     if _MIN_ROWS <= is_complete.sum() < _MIN_FIT_FRACTION * len(outcome):
         complete = {name: quantities[name][is_complete] for name in candidates}
@@ -68,7 +68,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
     if len(outcome) < _MIN_CURVE_ROWS:
         return []
     plain = _linear_terms(quantities)
-    logs = plain | {(name,): values for (name, _), values in _logs(quantities).items()}
+    logs = plain | {(name,): values for (name, _), values in _log_terms(quantities).items()}
     for terms in (logs, plain):
         chosen = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
         if not chosen or _curve_misfit([terms[name] for name in chosen], outcome) > _CURVE_MISFIT:
@@ -89,7 +89,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
 
 def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
     """Returns the fraction of held-out variance that a cubic fit leaves unexplained."""
-    factors = _design(terms).T
+    factors = _design_matrix(terms).T
     products = itertools.combinations_with_replacement(factors, 3)
     design = np.column_stack([a * b * c for a, b, c in products])
     is_tested = np.arange(len(target)) % 3 == 0
@@ -109,17 +109,18 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
     usable = [c for c in classes.T if _MIN_CLASS_ROWS <= c.sum() <= len(c) - _MIN_CLASS_ROWS]
     if classes.shape[1] > _MAX_CLASSES or not usable:
         return []
-    for terms in (_linear_terms(quantities), _logs(quantities)):
+    for terms in (_linear_terms(quantities), _log_terms(quantities)):
         # With ordinal classes, only the lowest and highest are separable by one threshold.
         column_sets = [
-            set(_minimal_columns(terms, each, _separates, _SHORTLIST)) for each in usable
+            set(_minimal_columns(terms, each, _is_threshold_rule, _SHORTLIST_SIZE))
+            for each in usable
         ]
         for names in column_sets:
             if names and column_sets.count(names) >= min(2, classes.shape[1]):
                 return [name for name in quantities if name in names]
     if classes.shape[1] == 1:
         is_true = usable[0] > 0
-        return _conditions(quantities, categories, is_true) or _conditions(
+        return _find_condition_columns(quantities, categories, is_true) or _find_condition_columns(
             quantities, categories, ~is_true
         )
     return []
@@ -146,7 +147,7 @@ def _linear_terms(quantities: Columns) -> dict[tuple[str, ...], Floats]:
     return {(name,): np.nan_to_num(values) for name, values in quantities.items()}
 
 
-def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
+def _log_terms(quantities: Columns) -> dict[tuple[str, ...], Floats]:
     """Log-transforms the positive columns, so that a linear fit can detect products."""
     return {
         (name, name): np.log(np.where(values > 0, values, np.median(values[values > 0])))
@@ -155,7 +156,7 @@ def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
     }
 
 
-def _design(terms: Sequence[Floats]) -> Floats:
+def _design_matrix(terms: Sequence[Floats]) -> Floats:
     """Builds a design matrix from the standardized terms and an intercept."""
     matrix = np.column_stack(terms)
     matrix = matrix / np.maximum(np.abs(matrix).max(axis=0), 1e-300)  # so squares stay finite
@@ -167,7 +168,7 @@ def _inverse(gram: Floats) -> Floats:
     return np.asarray(np.linalg.inv(gram + 1e-6 * np.eye(len(gram))))  # columns may be collinear
 
 
-def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST) -> list[tuple[str, ...]]:
+def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST_SIZE) -> list[tuple[str, ...]]:
     """Returns the most important terms in a joint linear fit, in descending order.
 
     Looking at one term at a time would miss a small difference of two large numbers.
@@ -178,7 +179,7 @@ def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST) -> list[tu
         names = names[: len(target) // _ROWS_PER_TERM]
     if not names:
         return []
-    design = _design([terms[name] for name in names])
+    design = _design_matrix([terms[name] for name in names])
     weights = np.abs(_inverse(design.T @ design) @ design.T @ target)[:-1]
     return [names[index] for index in np.argsort(-weights, kind="stable")[:limit]]
 
@@ -188,16 +189,16 @@ def _minimal_columns(
 ) -> list[str]:
     """Returns the columns in a minimal set of terms that satisfies ``predicate``."""
     chosen = _shortlist(terms, target, limit)
-    if not chosen or not predicate(_design([terms[name] for name in chosen]), target):
+    if not chosen or not predicate(_design_matrix([terms[name] for name in chosen]), target):
         return []
     for name in reversed(list(chosen)):
         fewer = [each for each in chosen if each != name]
-        if fewer and predicate(_design([terms[each] for each in fewer]), target):
+        if fewer and predicate(_design_matrix([terms[each] for each in fewer]), target):
             chosen = fewer
     return list(dict.fromkeys(column for name in chosen for column in name))
 
 
-def _fits(design: Floats, target: Floats) -> bool:
+def _is_linear_fit(design: Floats, target: Floats) -> bool:
     """Checks whether a linear fit matches the target in most rows, up to rounding error."""
     rows = np.ones(len(target), dtype=bool)
     for _ in range(4):
@@ -211,10 +212,10 @@ def _fits(design: Floats, target: Floats) -> bool:
         np.median(np.abs(target - np.median(target)))
         or np.abs(target[rows] - np.median(target)).mean()
     )
-    return bool(errors[rows].mean() < _ROUNDING * spread)
+    return bool(errors[rows].mean() < _ROUNDING_TOLERANCE * spread)
 
 
-def _separates(design: Floats, target: Floats) -> bool:
+def _is_threshold_rule(design: Floats, target: Floats) -> bool:
     """Checks whether the classes follow a linear threshold rule, using logistic regression.
 
     A rule leaves rows close to both sides of the decision boundary. Naturally separable classes,
@@ -233,14 +234,14 @@ def _separates(design: Floats, target: Floats) -> bool:
         errors = ((score > 0) != (target > 0)).sum()
         if not errors or np.abs(step).max() < 1e-3:
             break
-    if errors > _EXCEPTIONS * minority_count:
+    if errors > _MAX_VIOLATION_FRACTION * minority_count:
         return False
     # In a gap between two clusters, fewer rows are near the threshold than a little farther out.
     distance = np.abs(score) / score.std()
     return bool((distance < 0.3).sum() > 0.4 * ((distance >= 0.3) & (distance < 0.6)).sum() > 0)
 
 
-def _conditions(quantities: Columns, categories: Columns, is_member: Mask) -> list[str]:
+def _find_condition_columns(quantities: Columns, categories: Columns, is_member: Mask) -> list[str]:
     """Returns the columns in a class-defining rule, like ``amount > 100 and age < 30``."""
     excluded = {}
     for name, values in quantities.items():
@@ -256,6 +257,6 @@ def _conditions(quantities: Columns, categories: Columns, is_member: Mask) -> li
     while excluded and len(names) < _MAX_CONDITIONS:
         names.append(max(excluded, key=lambda name: (excluded[name] & remaining).sum()))
         remaining &= ~excluded.pop(names[-1])
-        if remaining.sum() <= _EXCEPTIONS * min(is_member.sum(), len(remaining)):
+        if remaining.sum() <= _MAX_VIOLATION_FRACTION * min(is_member.sum(), len(remaining)):
             return names
     return []

@@ -19,7 +19,7 @@ from tondo.app.starter.service.draft.tables import Table
 _NEARLY_ALL = 0.98
 
 
-def joined_with(
+def equivalent_columns(
     column: ColumnName, followed: Sequence[tuple[ColumnName, ColumnName]]
 ) -> set[ColumnName]:
     """Returns ``column`` and all columns joined to it, directly or transitively."""
@@ -50,7 +50,7 @@ def unfollowed_links(
     unfollowed = [
         link
         for link in others
-        if link.target not in joined_with(link.source, followed)
+        if link.target not in equivalent_columns(link.source, followed)
         if link in links.named or not is_redundant(link)
     ]
     for link in unfollowed:  # on the second way to a table, none of its own links is implied
@@ -58,7 +58,7 @@ def unfollowed_links(
     return unfollowed
 
 
-def repeats_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
+def is_redundant_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
     """Checks whether a key duplicates one in ``near``, like an order line's customer."""
     rows = matching_rows(columns_of(table, join.other_columns), columns_of(near, join.columns))
     for owner, name in links.same_keys((table.name, column)):

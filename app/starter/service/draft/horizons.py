@@ -21,7 +21,7 @@ from tondo.app.starter.service.draft.measures import (
     numbers,
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.periods import has_room
+from tondo.app.starter.service.draft.periods import has_room_for_gap
 from tondo.app.starter.service.draft.split_notes import group_split_notes
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
@@ -55,7 +55,7 @@ class Separation:
     notes: Sequence[str] = ()
 
 
-def named_horizon(table: Table, time: str, label: str) -> int:
+def horizon_from_name(table: Table, time: str, label: str) -> int:
     """Returns the horizon (µs) implied by a label like ``default_next_12m``, or 0."""
     name = label.casefold()
     if _BACKWARD.search(name):
@@ -70,7 +70,7 @@ def named_horizon(table: Table, time: str, label: str) -> int:
     return DAY if "tomorrow" in name else 0
 
 
-def separate(
+def choose_separation(
     table: Table,
     time: str,
     outcome: Outcome,
@@ -80,10 +80,12 @@ def separate(
 ) -> Separation:
     """Chooses how to split timed rows. ``subjects`` are repeating keys, most likely first."""
     label, key = outcome.column.name, subjects[0] if subjects else ()
-    horizon = named_horizon(table, time, label)
+    horizon = horizon_from_name(table, time, label)
     reason, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
     if not is_forecast:
-        overlaps = {each: _overlap(table, time, outcome, each) for each in (*subjects, ())}
+        overlaps = {
+            each: _autocorrelation_span(table, time, outcome, each) for each in (*subjects, ())
+        }
         if any(overlaps.values()):
             key = max(overlaps, key=lambda each: (bool(each and overlaps[each]), overlaps[each]))
         if not horizon:
@@ -94,20 +96,20 @@ def separate(
             )
     if not horizon:
         return Separation()
-    if has_room(table.columns[time], outcome, horizon):
+    if has_room_for_gap(table.columns[time], outcome, horizon):
         note = f"{reason}, so the split leaves that gap between its periods: see GAP in model.py."
         return Separation(gap=horizon, notes=[note])
     reason += ", but the rows cover too little time for such a gap in the split"
     # A quantity such as a country's population changes slowly without looking ahead.
     is_likely = is_certain or outcome.answer != "value"
     has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
-    if is_likely and has_subjects and not (is_forecast or _follows_time(table, time, outcome)):
+    if is_likely and has_subjects and not (is_forecast or _depends_on_time(table, time, outcome)):
         return Separation(by=key, notes=[f"{reason}.", *group_split_notes(table, key, "")])
     warning = f"Check: {reason}. If it is only known that much later, the score may be too high."
     return Separation(notes=[warning] if is_likely else [])
 
 
-def _follows_time(table: Table, time: str, outcome: Outcome) -> bool:
+def _depends_on_time(table: Table, time: str, outcome: Outcome) -> bool:
     """Checks whether labels depend on time, which would leak in a split by subject."""
     times, outcomes = numbers(table.columns[time]), outcome.numbers()
     rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
@@ -134,7 +136,7 @@ def _round_up(length: float) -> int:
     return math.ceil(length / unit) * unit
 
 
-def _overlap(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> int:
+def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> int:
     """Returns the time (µs) over which a subject's outcomes stay correlated.
 
     Returns 0 if they are uncorrelated, or equally correlated at any distance, as for a risky

@@ -9,7 +9,7 @@ from functools import cached_property
 import numpy as np
 
 from tondo.app.starter.service.draft.event_times import event_time
-from tondo.app.starter.service.draft.file_rows import beyond_chance
+from tondo.app.starter.service.draft.file_rows import chance_corrected
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.measures import (
     Ints,
@@ -52,18 +52,18 @@ class IdScopes:
     @property
     def is_unique(self) -> bool:
         """Whether ids are nearly unique within each scope, beyond what chance explains."""
-        expected = count_pairs(self._ids) * _chance(self._scopes)
+        expected = count_pairs(self._ids) * _collision_probability(self._scopes)
         return expected >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected
 
     @cached_property
     def agrees(self) -> bool:
         """Whether rows with the same id in different scopes match in another column."""
         # Pairs in the order of the rows would be alike in any column by which those are sorted.
-        a, b = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        a, b = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
         order = numbers(take(self._key, self._rows))
-        for column in self._others() if len(a) else ():
+        for column in self._other_columns() if len(a) else ():
             codes = group_codes([column.values]) + 1
-            chance = _chance(codes)
+            chance = _collision_probability(codes)
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
             if column.dtype != "str" and abs(correlation(order, values)) > _MIN_AGREEMENT:
@@ -73,7 +73,7 @@ class IdScopes:
             is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
             if (
                 is_informative
-                and beyond_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
+                and chance_corrected((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
             ):
                 return True
             limit = max(_MIN_AGREEMENT, 3 / np.sqrt(len(a)))
@@ -87,27 +87,27 @@ class IdScopes:
         If ``over_time`` is true, rows with the same id and timestamp, such as order lines, count
         once.
         """
-        a, b = self._repeats(over_time=over_time)
+        a, b = self._same_id_pairs(over_time=over_time)
         names = []
-        for column in self._others() if len(a) else ():
+        for column in self._other_columns() if len(a) else ():
             codes = group_codes([column.values]) + 1
             chance = count_pairs(combine_codes(codes, self._scopes)) / count_pairs(self._scopes)
             is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE
             if (
                 is_informative
-                and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
+                and chance_corrected((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
             ):
                 names.append(column.name)
         return names
 
     def levels(self) -> list[str]:
         """Returns the numeric columns that are stable per id only within a scope."""
-        a, b = self._repeats(over_time=True)
-        c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        a, b = self._same_id_pairs(over_time=True)
+        c, d = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
         before, after = self._scope_changes()
         names = []
         for column in (
-            filter(is_number, self._others()) if min(len(a), len(c)) >= _MIN_PAIRS else ()
+            filter(is_number, self._other_columns()) if min(len(a), len(c)) >= _MIN_PAIRS else ()
         ):
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
@@ -132,48 +132,48 @@ class IdScopes:
         )
 
     @property
-    def counts_events(self) -> bool:
+    def increases_over_time(self) -> bool:
         """Whether ids increase over time within each scope, like order numbers."""
         if not (time := event_time(self._table)):
             return False
         rows, scopes = self._rows[self._first], self._scopes[self._first]
         ids = take(self._key, rows).values.to_numpy(zero_copy_only=False)
-        a, b = _neighbors(np.argsort(ids), scopes)
+        a, b = _adjacent_pairs(np.argsort(ids), scopes)
         times = numbers(take(self._table.columns[time], rows))
         return bool(
             (times[b] > times[a]).sum() >= _MIN_EVIDENCE * (1 + (times[b] < times[a]).sum())
         )
 
-    def _repeats(self, *, over_time: bool) -> tuple[Ints, Ints]:
+    def _same_id_pairs(self, *, over_time: bool) -> tuple[Ints, Ints]:
         """Returns index pairs for rows with the same id and scope."""
         rows = np.arange(len(self._rows))
         if over_time and (time := event_time(self._table)):
             time_codes = key_codes(self._table, [time])[self._rows]
             rows = np.unique(combine_codes(self._scoped_ids, time_codes), return_index=True)[1]
-        return _neighbors(rows, self._scoped_ids)
+        return _adjacent_pairs(rows, self._scoped_ids)
 
     def _scope_changes(self) -> tuple[Ints, Ints]:
         """Returns index pairs for consecutive rows with the same id but different scopes."""
         rows = np.arange(len(self._rows))
         if time := event_time(self._table):
             rows = np.argsort(numbers(take(self._table.columns[time], self._rows)))
-        a, b = _neighbors(rows, self._ids)
+        a, b = _adjacent_pairs(rows, self._ids)
         is_change = self._scopes[a] != self._scopes[b]
         return a[is_change], b[is_change]
 
-    def _others(self) -> Iterator[Column]:
+    def _other_columns(self) -> Iterator[Column]:
         for name, column in list(self._table.columns.items())[:_MAX_COLUMNS]:
             if name != self._key.name and "<" not in column.dtype and column.distinct > 1:
                 yield take(column, self._rows)
 
 
-def _neighbors(rows: Ints, groups: Ints) -> tuple[Ints, Ints]:
+def _adjacent_pairs(rows: Ints, groups: Ints) -> tuple[Ints, Ints]:
     """Pairs each row with the next row in the same group."""
     rows = rows[np.argsort(groups[rows], kind="stable")]
     is_pair = np.diff(groups[rows]) == 0
     return rows[:-1][is_pair], rows[1:][is_pair]
 
 
-def _chance(codes: Ints) -> float:
+def _collision_probability(codes: Ints) -> float:
     """Returns the probability that two random rows have the same code."""
     return count_pairs(codes) / max(1, math.comb(len(codes), 2))

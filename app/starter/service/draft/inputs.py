@@ -8,9 +8,13 @@ from dataclasses import replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.event_times import is_period_of, late_time_reason, later_share
+from tondo.app.starter.service.draft.event_times import (
+    fraction_later,
+    is_period_of,
+    late_time_reason,
+)
 from tondo.app.starter.service.draft.ids import is_row_id
-from tondo.app.starter.service.draft.key_names import names_a_row_number
+from tondo.app.starter.service.draft.key_names import is_row_number_name
 from tondo.app.starter.service.draft.leaks import GroupOutcomes, has_same_nulls
 from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.measures import is_unique, numbers, take
@@ -49,10 +53,12 @@ def usable_columns(
     for name in names:
         column = table.columns[name]
         if not screening.keeps(table.name, name):
-            if names_a_row_number(name) and is_row_id(column):
+            if is_row_number_name(name) and is_row_id(column):
                 screening.leave_out(table.name, name, "it is unique in nearly every row")
                 continue
-            reason = _leak(column, name in ids, groups, screening) if has_same_row else ""
+            reason = (
+                _find_leak_reason(column, name in ids, groups, screening) if has_same_row else ""
+            )
             if reason and screening.suspect(table.name, name, reason):
                 continue
             if not reason and (reason := _omission_reason(table, column, time)):
@@ -87,7 +93,7 @@ def without_totals(
     return [name for name in names if name in ids or not is_total(name)]
 
 
-def _leak(
+def _find_leak_reason(
     column: Column,
     is_id: bool,
     groups: dict[str, GroupOutcomes],
@@ -106,9 +112,9 @@ def _omission_reason(table: Table, column: Column, time: str) -> str:
     if time and column.dtype == "time":
         if is_period_of(column, table.columns[time]):
             return f"it is only a rounded form of {time}"
-        if (fraction := later_share(column, table.columns[time], or_equal=True)) > 0.5:
+        if (fraction := fraction_later(column, table.columns[time], or_equal=True)) > 0.5:
             return f"it is not before {time} in {fraction:.0%} of the rows that have both"
-        if later_share(column, table.columns[time]) > _MAX_RARE_FRACTION:
+        if fraction_later(column, table.columns[time]) > _MAX_RARE_FRACTION:
             return late_time_reason(column.name, time)
     if not column.known:
         return "it has no values"
@@ -132,7 +138,7 @@ def _omission_reason(table: Table, column: Column, time: str) -> str:
     return ""
 
 
-def drop_determining(
+def drop_joint_leaks(
     table: Table,
     time: str,
     names: Sequence[str],
@@ -163,7 +169,7 @@ def drop_determining(
         joined_names = " and ".join(dict.fromkeys(display_names))
         verb = "together determine" if len(set(display_names)) > 1 else "determines"
         reason = f"{joined_names} {verb} {evidence.outcome.column.name}"
-        suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
+        suspects = evidence.choose_suspects({each: columns[each] for each in members}, trusted)
         if len(columns) == 1 and not dropped:
             suspects = []  # without its only input there would be no model, so it gets a note
         leaks = [m for m in suspects if screening.suspect(owners[m], origins[m][1], reason)]
@@ -176,7 +182,7 @@ def drop_determining(
         dropped |= {origins[each] for each in leaks}
         for each in leaks or members:
             del columns[each]
-    members = evidence.nearly_determining(columns)
+    members = evidence.find_near_perfect_predictors(columns)
     labels = list(dict.fromkeys(screening.label(owners[m], origins[m][1]) for m in members))
     if len(labels) > 1:
         screening.note(

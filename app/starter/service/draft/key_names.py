@@ -15,14 +15,14 @@ _NOT_AN_ID = re.compile(
 _CODES = frozenset(
     {"sku", "zip", "zipcode", "postcode", "ean", "isbn", "upc", "mrn", "ssn", "phone"}
 )
-_PEOPLE = frozenset(
+_PERSON_NOUNS = frozenset(
     {
         "account", "applicant", "athlete", "author", "borrower", "buyer", "client", "customer",
         "driver", "employee", "guest", "household", "individual", "member", "participant",
         "patient", "person", "player", "respondent", "speaker", "student", "subject", "user",
     }
 )  # fmt: skip
-_THINGS = frozenset(
+_OBJECT_NOUNS = frozenset(
     {
         "article", "branch", "company", "device", "item", "machine", "merchant", "product",
         "school", "seller", "sensor", "shop", "site", "station", "store", "supplier", "team",
@@ -113,24 +113,24 @@ def is_id_name(name: str) -> bool:
 
 def may_be_id_name(name: str) -> bool:
     """Checks whether a name may denote an identifier, such as ``order_no`` or ``patient``."""
-    return is_id_name(name) or bool(_split(name)[1]) or names_an_entity(name)
+    return is_id_name(name) or bool(_split(name)[1]) or is_entity_name(name)
 
 
 def may_be_a_count(name: str) -> bool:
     """Checks whether an id-like name may be a quantity, such as ``floor_number``."""
-    return _split(name)[1] in ("num", "number") and not names_an_entity(name)
+    return _split(name)[1] in ("num", "number") and not is_entity_name(name)
 
 
-def names_a_row_number(name: str) -> bool:
+def is_row_number_name(name: str) -> bool:
     """Checks whether a name denotes a row counter, such as ``row_id``."""
     return stem(name) in _ROW_NUMBERS
 
 
-def names_an_entity(name: str) -> bool:
+def is_entity_name(name: str) -> bool:
     """Checks whether a name denotes a common entity type, such as ``store``."""
-    return subject(name) in _PEOPLE | _THINGS
+    return subject(name) in _PERSON_NOUNS | _OBJECT_NOUNS
 
 
-def names_a_person(name: str) -> bool:
+def is_person_name(name: str) -> bool:
     """Checks whether a name denotes a person, such as ``patient`` or ``user_id``."""
-    return subject(name) in _PEOPLE
+    return subject(name) in _PERSON_NOUNS

@@ -38,12 +38,14 @@ def with_key_options(
     return replace(
         guidance,
         ids=id_columns,
-        within=dict(_scope(text, tables, predicted) for text in within),
-        drops_duplicates=dict(_duplicates(text, tables) for text in duplicates),
+        within=dict(_parse_within(text, tables, predicted) for text in within),
+        drops_duplicates=dict(_parse_duplicates(text, tables) for text in duplicates),
     )
 
 
-def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[ColumnName, str]:
+def _parse_within(
+    text: str, tables: Sequence[Table], predicted: ColumnName
+) -> tuple[ColumnName, str]:
     left, _, right = (part.strip() for part in text.partition("="))
     hint = "Use --within ID=COLUMN, --within ID=file or --within ID=none."
     if not (left and right):
@@ -61,7 +63,7 @@ def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[C
     return key, find_option_column([table], predicted, right, "--within")[1]
 
 
-def _duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
+def _parse_duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
     name, _, action = (part.strip() for part in text.rpartition("="))
     if not name or action not in ("drop", "keep"):
         example = tables[0].name

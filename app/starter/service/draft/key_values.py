@@ -41,7 +41,9 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
             )
             screening.leave_out(table.name, name, reason)
             screening.suspects.append(label)
-        elif attribute := next((n for n in attributes if _sets_range(table, n, column)), ""):
+        elif attribute := next(
+            (n for n in attributes if _range_varies_by_attribute(table, n, column)), ""
+        ):
             note = (
                 f"Check: {label} has a different range for each {attribute}, but all are "
                 f"aggregated together. If they are different quantities, give each {attribute} "
@@ -50,6 +52,6 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
             screening.warn(table.name, name, note)
 
 
-def _sets_range(table: Table, attribute: str, column: Column) -> bool:
+def _range_varies_by_attribute(table: Table, attribute: str, column: Column) -> bool:
     sizes, codes = np.arcsinh(numbers(column)), key_codes(table, [attribute])
     return is_number(column) and group_agreement(codes, sizes) > _DIFFERENT_RANGES

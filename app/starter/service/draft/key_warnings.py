@@ -9,7 +9,7 @@ import numpy as np
 from tondo.app.starter.service.draft.event_times import event_time, find_validity
 from tondo.app.starter.service.draft.id_scopes import IdScopes
 from tondo.app.starter.service.draft.ids import is_category, is_named_id
-from tondo.app.starter.service.draft.key_names import is_own_key, names_an_entity
+from tondo.app.starter.service.draft.key_names import is_entity_name, is_own_key
 from tondo.app.starter.service.draft.links import Links
 from tondo.app.starter.service.draft.measures import (
     count_groups,
@@ -37,7 +37,7 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         table, columns = by_name[owner], links.same_keys((owner, name))
         if any(by_name[t].columns[n].is_unique for t, n in columns):
             continue
-        is_entity = any(names_an_entity(n) for _, n in columns)
+        is_entity = any(is_entity_name(n) for _, n in columns)
         if (is_entity and event_time(table)) or find_validity(table, [name]):
             continue  # the rows are versions
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))

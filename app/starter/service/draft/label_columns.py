@@ -18,8 +18,8 @@ _MAX_SPELLINGS = 200
 _FEW_LABELS, _FREQUENT, _MAX_TYPOS = 10, 20, 3
 _ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
 _PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
-_TRUTH = {word: word == pair[0] for pair in _PAIRS for word in pair}
-_PARTNER = {"t": "f", "f": "t", "1": "0", "0": "1"}
+_BOOLEAN_WORDS = {word: word == pair[0] for pair in _PAIRS for word in pair}
+_OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
 """Values that are boolean only if their opposite also occurs. F alone may be a grade."""
 
 
@@ -40,19 +40,19 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
             text for text in counts if text.strip().casefold() in words and counts[text] <= max_rows
         ]
         counts = {text: count for text, count in counts.items() if text not in empty}
-        spellings = _flag_spellings(counts) if is_flag else _spellings(counts, _normalize)
-        if not is_flag and (codes := _case_sensitive(counts)):
-            spellings = _spellings(counts, _trim)
+        spellings = _flag_spellings(counts) if is_flag else _canonical_spellings(counts, _normalize)
+        if not is_flag and (codes := _find_case_sensitive_labels(counts)):
+            spellings = _canonical_spellings(counts, _trim)
             finding.notes.append(
                 f"{raw.name} has {format_examples(codes)}, which are all frequent and "
                 "remain distinct. If "
                 "they are the same value, correct the file."
             )
-        typos = _typos(counts, spellings, is_flag=is_flag)
+        typos = _find_typos(counts, spellings, is_flag=is_flag)
         finding.read_as_empty(raw, empty, "no value")
         finding.read_as_empty(raw, typos, "probably a typo")
     else:
-        spellings = _spellings(counts, _trim)
+        spellings = _canonical_spellings(counts, _trim)
     if spellings:
         text, usual = next(iter(spellings.items()))
         start = f"{raw.location_of(text)}: {raw.name} has {text!r} besides {usual!r}."
@@ -70,7 +70,7 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
     return finding
 
 
-def _case_sensitive(counts: Mapping[str, int]) -> list[str]:
+def _find_case_sensitive_labels(counts: Mapping[str, int]) -> list[str]:
     """Returns frequent labels whose case matters, such as the genotypes Aa and AA."""
     rare = RARE * sum(counts.values())
     groups: dict[str, set[str]] = {}
@@ -91,7 +91,7 @@ def _normalize(text: str) -> str:
     return " ".join(words).removesuffix(".")
 
 
-def _spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
+def _canonical_spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
     """Maps each variant to the most frequent spelling, preferring trimmed strings."""
     canonical: dict[object, str] = {}
     for text in sorted(counts, key=lambda text: (text != _trim(text), -counts[text], text)):
@@ -106,26 +106,28 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
         if text.strip().casefold() not in {"", "na", *PLACEHOLDERS}:
             rows[_normalize(text)] = rows.get(_normalize(text), 0) + count
     total = sum(rows.values())
-    flag_words = [word for word in rows if word in _TRUTH]
-    is_clear = all(_PARTNER.get(w, w) in rows or rows[w] <= RARE * total for w in flag_words)
+    flag_words = [word for word in rows if word in _BOOLEAN_WORDS]
+    is_clear = all(_OPPOSITES.get(w, w) in rows or rows[w] <= RARE * total for w in flag_words)
     others = total - sum(rows[word] for word in flag_words)
     is_rest_rare = others <= min(_MAX_TYPOS, RARE * total)
-    return len({_TRUTH[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
+    return len({_BOOLEAN_WORDS[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
     """Maps boolean variants to the column's most common pair, such as yes/no."""
-    flags = {text: count for text, count in counts.items() if _normalize(text) in _TRUTH}
+    flags = {text: count for text, count in counts.items() if _normalize(text) in _BOOLEAN_WORDS}
     pair = max(_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _normalize(t) in pair))
     total = sum(flags.values())
     weights = {text: count + total * (_normalize(text) in pair) for text, count in flags.items()}
-    return _spellings(weights, lambda text: _TRUTH[_normalize(text)])
+    return _canonical_spellings(weights, lambda text: _BOOLEAN_WORDS[_normalize(text)])
 
 
-def _typos(counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: bool) -> list[str]:
+def _find_typos(
+    counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: bool
+) -> list[str]:
     """Returns values that occur once and resemble a frequent label, or a flag's invalid values."""
     if is_flag:
-        return [text for text in counts if _normalize(text) not in _TRUTH]
+        return [text for text in counts if _normalize(text) not in _BOOLEAN_WORDS]
     labels = {text: count for text, count in counts.items() if text not in spellings}
     frequent = [_normalize(text) for text, count in labels.items() if count >= _FREQUENT]
     rare = [text for text, count in labels.items() if count < _FREQUENT]

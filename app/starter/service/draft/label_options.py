@@ -9,7 +9,7 @@ from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.steps import MarkFilled
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_NO = frozenset({"no", "n", "false", "f", "0", "0.0"})
+_NEGATIVE_LABELS = frozenset({"no", "n", "false", "f", "0", "0.0"})
 
 
 def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_requested: bool) -> Table:
@@ -29,7 +29,7 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
         return table
     mark = column.values.drop_null()[0].as_py()
     problem = f"{label} is {mark!r} in {column.known:,} rows and blank in the other {blanks:,}"
-    if str(mark).strip().casefold() in _NO:
+    if str(mark).strip().casefold() in _NEGATIVE_LABELS:
         raise BadInput(problem, "Fill in the positive label in the rows where it applies.")
     if not (is_requested or guidance.confirms(f"{problem}. Does blank mean no?")):
         raise BadInput(problem, "If blank means no, add --blank-is-no.")

@@ -34,7 +34,7 @@ from tondo.app.starter.service.draft.trial_model import TrialModel
 from tondo.training.leaks import LEAK_THRESHOLD, describe_leak, explained_variance
 from tondo.training.package.arrays import Floats
 
-_SAMPLE, _FORMULA_SAMPLE = 20_000, 3_000
+_SAMPLE_SIZE, _FORMULA_SAMPLE = 20_000, 3_000
 _WARNING_THRESHOLD = 0.7
 """A column that explains more than this fraction of a binary outcome gets a warning."""
 _MIN_EXPLAINED = 0.02
@@ -56,9 +56,9 @@ class Evidence:
     def rows(self) -> Ints:
         """The sorted indices of the sampled rows."""
         labeled_rows = np.flatnonzero(~np.isnan(numbers(self.outcome.column)))
-        if len(labeled_rows) <= _SAMPLE:
+        if len(labeled_rows) <= _SAMPLE_SIZE:
             return labeled_rows
-        return np.sort(np.random.default_rng(0).choice(labeled_rows, _SAMPLE, replace=False))
+        return np.sort(np.random.default_rng(0).choice(labeled_rows, _SAMPLE_SIZE, replace=False))
 
     @cached_property
     def outcomes(self) -> Floats:
@@ -135,7 +135,7 @@ class Evidence:
                     return [a, b]
         return []
 
-    def nearly_determining(self, columns: Mapping[str, Column]) -> list[str]:
+    def find_near_perfect_predictors(self, columns: Mapping[str, Column]) -> list[str]:
         """Returns a small set of columns, if any, that predicts the label almost perfectly."""
         values = {name: numbers(column) for name, column in columns.items()}
         if self.outcome.answer == "value":
@@ -160,7 +160,7 @@ class Evidence:
             f"remove {table} from --data, or add the time of each row."
         )
 
-    def implicated(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
+    def choose_suspects(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
         """Chooses which of the columns that jointly determine the outcome to drop.
 
         The data cannot show which are written after the outcome. A column is retained only if it is
@@ -208,13 +208,13 @@ class GroupOutcomes:
         self._noise = unexplained * float(np.nanvar(labels)) if is_usable and len(repeats) else 0.0
 
     @property
-    def can_tell(self) -> bool:
+    def has_enough_variation(self) -> bool:
         """Whether enough groups have rows with different outcomes."""
         return self._noise > 0
 
     def include(self, column: Column) -> bool:
         """Checks whether a full-length column matches each group's label mean or sum."""
-        if not (self.can_tell and is_number(column)):
+        if not (self.has_enough_variation and is_number(column)):
             return False
         values = numbers(column)
         if (np.abs(values[self._pairs[0]] - values[self._pairs[1]]) > 0).mean() > 0.05:
@@ -225,9 +225,11 @@ class GroupOutcomes:
             return False
         sizes, means = self._sizes[is_valid], self._means[is_valid]
         # With one winner in each race, or with ranks, the size of a group alone gives its mean.
-        limit = min(self._noise, self._misfit(np.column_stack([sizes, 1 / sizes]), means, sizes))
+        limit = min(
+            self._noise, self._residual_variance(np.column_stack([sizes, 1 / sizes]), means, sizes)
+        )
         return limit > 1e-9 * self._noise and any(
-            self._misfit(each, means, sizes) < 0.25 * limit
+            self._residual_variance(each, means, sizes) < 0.25 * limit
             for each in self._as_means(column_means[is_valid], sizes)
         )
 
@@ -237,7 +239,7 @@ class GroupOutcomes:
         yield values / sizes
 
     @staticmethod
-    def _misfit(values: Floats, means: Floats, sizes: Ints) -> float:
+    def _residual_variance(values: Floats, means: Floats, sizes: Ints) -> float:
         """Returns the per-row residual variance of a linear fit to the group means."""
         weights = np.sqrt(sizes)
         design = np.column_stack([values, np.ones(len(values))]) * weights[:, None]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.end_rows import EndRows
+from tondo.app.starter.service.draft.end_rows import EndRowLeakDetector
 from tondo.app.starter.service.draft.measures import (
     Ints,
     Mask,
@@ -26,7 +26,7 @@ from tondo.app.starter.service.draft.measures import (
     shared_codes,
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.past import PriorEvents
 from tondo.app.starter.service.draft.preparing import Join, columns_of, counted_values
 from tondo.app.starter.service.draft.routes import Routes, time_of_events
 from tondo.app.starter.service.draft.tables import Column, Table
@@ -36,7 +36,7 @@ _MIN_ENTITIES, _MAX_ENTITIES, _MAX_COLUMNS = 15, 5_000, 30
 _MIN_INFORMATIVE = 8
 """The minimum number of entities that differ from the mode, to rule out chance matches."""
 _RARE_FRACTION = 0.02
-_PIECES = 8
+_NUM_SEGMENTS = 8
 """The number of segments in a piecewise linear fit."""
 _STANDARD_ERRORS = 5
 _MATCH_TOLERANCE = 0.002
@@ -107,13 +107,13 @@ class _Aggregates:
         # The mean rank in a race follows from the number of starters, who are all known.
         is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _MATCH_TOLERANCE
         for aggregate in (self.counts, *self.means, *self.others):
-            if aggregate and is_quantity and not is_size and _equals(values, aggregate):
+            if aggregate and is_quantity and not is_size and _matches_aggregate(values, aggregate):
                 return aggregate.name
         if (
             self.counts
             and self.random_counts
             # Rows at regular intervals also vary less than chance would, but not between periods.
-            and _includes(values, self.random_counts)
+            and _includes_later_rows(values, self.random_counts)
             and _partial_correlation(self.counts, [values])[0] < -0.1
         ):
             return self.counts.name
@@ -121,7 +121,7 @@ class _Aggregates:
         for aggregate in self.means:
             for guess in (values, as_mean) if is_quantity else (values,):
                 is_related = not is_quantity or abs(correlation(guess, aggregate.overall)) > 0.15
-                if is_related and _includes(guess, aggregate, self.sizes):
+                if is_related and _includes_later_rows(guess, aggregate, self.sizes):
                     return aggregate.name
         return ""
 
@@ -132,14 +132,14 @@ class LifetimeTotals:
     def __init__(self, main: Table, time: str, outcome: Outcome, routes: Routes) -> None:
         self._main, self._time, self._outcome, self._routes = main, time, outcome, routes
         self._aggregates: dict[tuple[str, ...], list[_Aggregates]] = {}
-        self._end_rows: dict[tuple[str, ...], EndRows] = {}
+        self._end_rows: dict[tuple[str, ...], EndRowLeakDetector] = {}
         self._codes: dict[tuple[str, ...], Ints] = {}
         self._moments = numbers(main.columns[time]) if time else np.zeros(main.rows)
         self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
 
     def reason(self, key: tuple[str, ...], column: Column) -> str:
         """Returns the reason why a column seems to be a lifetime total, or ""."""
-        is_category = column.dtype in ("str", "bool") and column.distinct <= _PIECES
+        is_category = column.dtype in ("str", "bool") and column.distinct <= _NUM_SEGMENTS
         if "<" in column.dtype or column.dtype == "time" or not self._is_labeled.any():
             return ""
         if key not in self._codes:
@@ -169,10 +169,10 @@ class LifetimeTotals:
                     return f"it seems to be computed from {name} with {same}, including {rows}"
         return self.end_rows(key).reason(column)
 
-    def end_rows(self, key: tuple[str, ...]) -> EndRows:
+    def end_rows(self, key: tuple[str, ...]) -> EndRowLeakDetector:
         """Returns the cached first/last-row leak detector for a key."""
         if key not in self._end_rows:
-            self._end_rows[key] = EndRows(self._main, self._time, self._outcome, key)
+            self._end_rows[key] = EndRowLeakDetector(self._main, self._time, self._outcome, key)
         return self._end_rows[key]
 
     def _copies(self, column: Column) -> set[str]:
@@ -231,7 +231,7 @@ class LifetimeTotals:
         if not (self._time and time):
             return False
         ours, theirs = columns_of(self._main, join.columns), columns_of(table, join.other_columns)
-        later = Past(ours, self._moments, theirs, table.columns[time]).count(1, np.inf)
+        later = PriorEvents(ours, self._moments, theirs, table.columns[time]).count(1, np.inf)
         return bool((later[self._is_labeled] > 0).mean() > _RARE_FRACTION)
 
 
@@ -298,7 +298,7 @@ def _without_outliers(values: Floats, totals: Floats) -> Floats:
     return trimmed
 
 
-def _equals(values: Floats, aggregate: _Aggregate) -> bool:
+def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
     """Checks whether ``values`` match the all-time aggregate (up to scale), not the past one."""
     if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
         values = _without_outliers(values, aggregate.overall)
@@ -314,7 +314,7 @@ def _equals(values: Floats, aggregate: _Aggregate) -> bool:
     )
 
 
-def _includes(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
+def _includes_later_rows(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
     """Checks whether the earlier and later parts are negatively correlated given ``values``."""
     conditional, dof = _partial_correlation(aggregate, [values, *controls])
     if conditional > -0.1:
@@ -330,7 +330,7 @@ def _partial_correlation(
 ) -> tuple[float, int]:
     """Returns the two parts' partial rank correlation and degrees of freedom."""
     is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
-    dof = int(is_known.sum()) - _PIECES * len(controls) - 3
+    dof = int(is_known.sum()) - _NUM_SEGMENTS * len(controls) - 3
     if dof < _MIN_ENTITIES:
         return 0.0, 0
     parts = np.column_stack([aggregate.earlier, aggregate.later])[is_known]
@@ -345,8 +345,8 @@ def _residuals(targets: Floats, controls: Sequence[Floats]) -> Floats:
     basis = [np.ones(len(targets))]
     for values in controls:
         knots = np.unique(values)
-        if len(knots) > _PIECES + 1:
-            knots = np.unique(np.quantile(values, np.linspace(0, 1, _PIECES + 1)))
+        if len(knots) > _NUM_SEGMENTS + 1:
+            knots = np.unique(np.quantile(values, np.linspace(0, 1, _NUM_SEGMENTS + 1)))
         basis += [np.interp(values, knots, peak) for peak in np.eye(len(knots))[1:]]
     design = np.column_stack(basis)
     return np.asarray(targets - design @ np.linalg.lstsq(design, targets, rcond=None)[0])

@@ -17,10 +17,10 @@ from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
 from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
 from tondo.app.starter.service.draft.key_names import (
     has_role,
+    is_entity_name,
+    is_row_number_name,
     may_be_a_count,
     may_be_id_name,
-    names_a_row_number,
-    names_an_entity,
     stem,
     table_stems,
 )
@@ -40,7 +40,7 @@ _LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.05, 0.5, 0.9
 _MIN_VALUES = 10
 """The minimum number of matching values needed to rule out coincidence."""
 _MANY_VALUES = 20
-_SPARSE = 4
+_MIN_SPARSE_GAP = 4
 """The median gap at which integer keys are too sparse to match by chance."""
 _SAMPLE_SIZE, _MAX_SHARED_COLUMNS = 200, 6
 
@@ -128,7 +128,7 @@ def _both_ways(link: Link) -> list[tuple[ColumnName, ColumnName]]:
 
 
 @dataclass(frozen=True, eq=False)
-class _Key:
+class _CandidateKey:
     """A column that may be a key."""
 
     table: Table
@@ -154,14 +154,14 @@ class _Key:
         if self.stems & table_stems(self.table.name):
             return True
         return is_row_id(self.column) and (
-            self.column.dtype == "str" or self.is_named or self.leads
+            self.column.dtype == "str" or self.is_named or self.is_first_column
         )
 
     @cached_property
     def is_row_number(self) -> bool:
         is_counter = self.column.dtype == "int" and self.is_unique
         is_own = bool(self.stems & table_stems(self.table.name))
-        return is_counter and names_a_row_number(self.column.name) and not is_own
+        return is_counter and is_row_number_name(self.column.name) and not is_own
 
     @cached_property
     def is_serial(self) -> bool:
@@ -171,7 +171,7 @@ class _Key:
         return bool(pc.min(self.values).as_py() > len(self.values) >= _MANY_VALUES)
 
     @property
-    def leads(self) -> bool:
+    def is_first_column(self) -> bool:
         return self.column.name == next(iter(self.table.columns))
 
     @cached_property
@@ -187,7 +187,7 @@ class _Key:
         return frozenset(self.values.cast(pa.string()).to_pylist())
 
     @cached_property
-    def some_texts(self) -> list[str]:
+    def sample_strings(self) -> list[str]:
         step = max(1, len(self.values) // _SAMPLE_SIZE)
         return list(self.values[::step].cast(pa.string()).to_pylist())
 
@@ -197,15 +197,15 @@ class _Key:
         if len(self.values) < _MIN_VALUES:
             return False
         if self.column.dtype == "str":
-            short = [text.isdecimal() and len(text) < 5 for text in self.some_texts]
+            short = [text.isdecimal() and len(text) < 5 for text in self.sample_strings]
             return sum(short) < _MAJORITY * len(short)
-        return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _SPARSE)
+        return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _MIN_SPARSE_GAP)
 
-    def share_in(self, other: _Key) -> float:
+    def fraction_in(self, other: _CandidateKey) -> float:
         """Estimates the fraction of this column's distinct values that occur in ``other``."""
-        return sum(text in other.texts for text in self.some_texts) / len(self.some_texts)
+        return sum(text in other.texts for text in self.sample_strings) / len(self.sample_strings)
 
-    def spans(self, other: _Key) -> bool:
+    def spans(self, other: _CandidateKey) -> bool:
         """Checks whether this column's integers all occur in ``other`` and span its range.
 
         A foreign key that is mostly empty has few of the keys, but from their whole range.
@@ -213,12 +213,12 @@ class _Key:
         if {self.column.dtype, other.column.dtype} != {"int"} or len(self.values) < _MANY_VALUES:
             return False
         ours, theirs = (np.ptp(np.asarray(key.values, np.float64)) for key in (self, other))
-        return bool(ours >= _NEARLY_ALL * theirs) and self.share_in(other) == 1
+        return bool(ours >= _NEARLY_ALL * theirs) and self.fraction_in(other) == 1
 
-    def overlap(self, other: _Key) -> float:
+    def overlap(self, other: _CandidateKey) -> float:
         """Estimates the fraction of the smaller column's values that both columns contain."""
         few, many = sorted((self, other), key=lambda key: len(key.values))
-        return few.share_in(many)
+        return few.fraction_in(many)
 
 
 def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
@@ -230,12 +230,16 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     links = Links(unlinked=guidance.unlinked)
     if len(tables) < 2:
         return links
-    columns = [_Key(table, as_key(column)) for table in tables for column in table.columns.values()]
+    columns = [
+        _CandidateKey(table, as_key(column))
+        for table in tables
+        for column in table.columns.values()
+    ]
     keys = {key.name: key for key in columns if key.column.is_key}
     for source, target in guidance.links:
         if not keys[source].texts & keys[target].texts:
             raise BadInput(
-                _mismatch(keys[source], keys[target]),
+                _describe_mismatch(keys[source], keys[target]),
                 "Pass columns with matching keys to --link, or correct the files.",
             )
         links.certain.append(Link(source, target))
@@ -276,7 +280,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         else:
             links.parallel[link] = other_column
     links.possible = [link for link in links.possible if link not in links.certain]
-    links.certain += _siblings(links.certain, keys)
+    links.certain += _sibling_links(links.certain, keys)
     for table, other in itertools.permutations(tables, 2):
         if other is not main:
             _complete_key(table, other, candidates, links)
@@ -287,7 +291,7 @@ def _question(link: Link) -> str:
     return f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
 
 
-def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
+def _parallel_links(keys: Sequence[_CandidateKey], links: Links) -> dict[Link, str]:
     """Finds additional columns that refer to a linked key, such as origin next to dest.
 
     With only a few different values, such a column is not linked on its own evidence.
@@ -301,12 +305,14 @@ def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
         linked = {ours for ours, _ in links.between(link.source[0], link.target[0])}
         for key in keys:
             is_free = key.table.name == link.source[0] and key.column.name not in linked
-            if is_free and key.share_in(target) >= _NEARLY_ALL:
+            if is_free and key.fraction_in(target) >= _NEARLY_ALL:
                 parallel[Link(key.name, target.name)] = link.source[1]
     return parallel
 
 
-def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+def _link_by_shared_key(
+    main: Table, other: Table, keys: Sequence[_CandidateKey], links: Links
+) -> None:
     """Links same-named columns that form the other table's composite key.
 
     A price list has a row for each outlet and line, and the weather one for each origin and time.
@@ -318,7 +324,7 @@ def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: 
         if (source := by_name.get((main.name, name)))
         and (target := by_name.get((other.name, name)))
         if source.column.dtype == target.column.dtype and not target.is_unique
-        if source.share_in(target) >= _NEARLY_ALL
+        if source.fraction_in(target) >= _NEARLY_ALL
     ][:_MAX_SHARED_COLUMNS]
     time = event_time(other, known=_LOW_OVERLAP)
     if time and is_unique(other, [time]):
@@ -338,7 +344,7 @@ def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: 
         return
 
 
-def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], links: Links) -> None:
     """Adds the link that completes a partly linked composite key.
 
     A customer number may only be unique within a company, whose column is not named like a key.
@@ -375,8 +381,8 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links
             links.possible.append(link)
 
 
-def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
-    by_stem: dict[str, list[_Key]] = {}
+def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
+    by_stem: dict[str, list[_CandidateKey]] = {}
     for key in keys:
         for each in sorted(key.stems):
             by_stem.setdefault(each, []).append(key)
@@ -411,7 +417,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
             continue  # product_id refers to it, so products.id is not the id of another table
         link = Link(source.name, target.name)
         is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
-        is_key = target.is_unique and (target.is_primary or target.leads or is_many)
+        is_key = target.is_unique and (target.is_primary or target.is_first_column or is_many)
         is_key = is_key or target.is_serial
         is_first = link.tables not in connected or target.column.dtype == "str"
         if (is_key or is_many) and is_first and source.overlap(target) >= _MAJORITY:
@@ -420,7 +426,9 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
             links.possible.append(link)
 
 
-def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links: Links) -> None:
+def _link_by_table_name(
+    source: _CandidateKey, target: _CandidateKey, stems: frozenset[str], links: Links
+) -> None:
     """Links a column named after the target table, like ``country`` to ``countries.name``."""
     name = source.column.name
     if source.stems & target.stems or source.stems & table_stems(source.table.name):
@@ -439,20 +447,20 @@ def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links
     is_last_word = any(stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems)
     if is_exact or may_be_id_name(name) or source.column.dtype == "str":
         links.certain.append(link)
-    elif is_last_word and source.share_in(target) >= _NEARLY_ALL:  # home_team, not team_size
-        is_covered = target.share_in(source) >= _NEARLY_ALL
+    elif is_last_word and source.fraction_in(target) >= _NEARLY_ALL:  # home_team, not team_size
+        is_covered = target.fraction_in(source) >= _NEARLY_ALL
         (links.certain if is_covered else links.possible).append(link)
 
 
-def _add_if_matching(source: _Key, target: _Key, links: Links) -> None:
+def _add_if_matching(source: _CandidateKey, target: _CandidateKey, links: Links) -> None:
     link = Link(source.name, target.name)
     if source.overlap(target) >= _LOW_OVERLAP:
         links.certain.append(link)
     else:
-        links.mismatched[link] = _mismatch(source, target)
+        links.mismatched[link] = _describe_mismatch(source, target)
 
 
-def _mismatch(source: _Key, target: _Key) -> str:
+def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
     amount = "almost no" if source.texts & target.texts else "no"
     for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
         ours, theirs = (
@@ -468,7 +476,7 @@ def _mismatch(source: _Key, target: _Key) -> str:
     )
 
 
-def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -> None:
+def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: ColumnName) -> None:
     """Links columns by value overlap alone, such as ``buyer`` and ``people.id``."""
     referring = {link.source for link in links.certain}
     targets = [key for key in keys if key.is_primary and key.name not in referring]
@@ -482,7 +490,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
             continue
         if Link(target.name, source.name) in links.certain:
             continue
-        overlap = source.share_in(target)
+        overlap = source.fraction_in(target)
         if overlap < (_MAJORITY if is_text else _NEARLY_ALL):
             continue
         if target.is_distinctive and source.is_distinctive:
@@ -497,16 +505,16 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
             else:
                 possible.append((overlap - 1, link))
         elif (source.column.values.null_count or target.is_serial) and source.spans(target):
-            rank = source.is_named + target.share_in(source)
+            rank = source.is_named + target.fraction_in(source)
             possible.append((rank, replace(link, is_likely=True)))
-        elif is_text or source.is_named or target.share_in(source) >= _MAJORITY:
-            covered = target.share_in(source)
+        elif is_text or source.is_named or target.fraction_in(source) >= _MAJORITY:
+            covered = target.fraction_in(source)
             is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
             possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
     links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
 
 
-def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
+def _is_one_table(a: _CandidateKey, b: _CandidateKey, predicted: ColumnName) -> bool:
     """Checks whether two tables with the same ids describe the same rows."""
     if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
         return True
@@ -524,7 +532,7 @@ def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
     return False
 
 
-def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> bool:
+def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _CandidateKey]) -> bool:
     """Checks whether a more reliable key contradicts a link between two counters."""
     ours, theirs = keys[link.source], keys[link.target]
     if not all(key.is_unique and key.column.dtype == "int" for key in (ours, theirs)):
@@ -548,21 +556,21 @@ def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> 
     return False
 
 
-def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
+def _credibility(a: _CandidateKey, b: _CandidateKey, links: Links) -> tuple[bool, ...]:
     """Returns a sort key that is higher for links less likely to be coincidental."""
     stems = table_stems(a.table.name) | table_stems(b.table.name)
     return (
         (a.column.name, b.column.name) in links.named_between(a.table.name, b.table.name)
         and (a.is_unique or b.is_unique),
         any(stem(key.column.name) in stems for key in (a, b)),
-        any(names_an_entity(key.column.name) for key in (a, b)),
+        any(is_entity_name(key.column.name) for key in (a, b)),
         not a.is_row_number,
         a.is_distinctive or a.is_serial,
         not (a.is_unique and b.is_unique),
     )
 
 
-def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:
+def _sibling_links(links: Sequence[Link], keys: dict[ColumnName, _CandidateKey]) -> Iterator[Link]:
     """Yields links between columns that reference the same key."""
     linked_pairs = {pair for link in links for pair in _both_ways(link)}
     for a, b in itertools.combinations(list(links), 2):

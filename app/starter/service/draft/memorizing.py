@@ -33,10 +33,10 @@ _MAX_CANDIDATES, _MAX_KEY_COLUMNS = 3, 5
 _MIN_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
 _CATEGORY_ROWS, _SUBJECT_ROWS = 5, 30
 """The minimum average rows per category, and the maximum average rows per subject."""
-_MIN_AGREEMENT, _NEARLY_ALL, _LARGEST_GROUP = 0.1, 0.98, 0.2
+_MIN_AGREEMENT, _NEARLY_ALL, _MAX_GROUP_FRACTION = 0.1, 0.98, 0.2
 _HOLDOUT_FRACTION = 0.3
 """The fraction of rows used for validation and testing in a time-based split."""
-_GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
+_MIN_SCORE_GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class MemorizedGroups:
     is_subject: bool
 
 
-def find_memorized(
+def find_memorized_groups(
     table: Table,
     outcome: Outcome,
     inputs: Sequence[str],
@@ -81,7 +81,7 @@ def find_memorized(
     targets = outcome.numbers()
     targets = targets[:, np.argsort(-targets.mean(axis=0))[:_MAX_CLASSES]]
     positions = np.arange(len(rows))
-    trial = _Trial(
+    trial = _SplitComparison(
         [columns[name] for name in inputs[:_MAX_INPUTS]],
         targets,
         _codes([columns[name] for name in by]) if by else positions,
@@ -95,7 +95,7 @@ def find_memorized(
         and column.known >= _NEARLY_ALL * len(rows)
     ]
     results = []
-    for key in _keys(usable, targets):
+    for key in _candidate_keys(usable, targets):
         codes = _codes(key)
         is_shared = has_one_outcome(group_agreement(codes, targets), outcome)
         # Later rows of a known subject are what a time split means to test.
@@ -119,7 +119,7 @@ def _codes(key: Sequence[Column]) -> Ints:
     return np.where(codes < 0, count_groups(codes) + np.cumsum(codes < 0) - 1, codes)
 
 
-def _likeness(codes: Ints, targets: Floats) -> float:
+def _agreement_lower_bound(codes: Ints, targets: Floats) -> float:
     """Returns a lower bound on outcome agreement within groups, or -1 if few keys repeat."""
     repeats = len(codes) - count_groups(codes)
     if repeats < max(_MIN_GROUPS, 0.05 * len(codes)):
@@ -128,9 +128,11 @@ def _likeness(codes: Ints, targets: Floats) -> float:
     return float(agreement - 4 * (1 - agreement) / np.sqrt(repeats))
 
 
-def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
+def _candidate_keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
     """Returns the most promising column sets to test for memorization."""
-    likeness = {column.name: _likeness(_codes([column]), targets) for column in columns}
+    likeness = {
+        column.name: _agreement_lower_bound(_codes([column]), targets) for column in columns
+    }
     ranked = [column for column in columns if likeness[column.name] > -1]
     ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MAX_INPUTS]
     # A measurement such as the day of a study may explain more than the subject does.
@@ -148,10 +150,10 @@ def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
 def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
     """Yields columns that jointly identify a subject, such as age, height and town."""
     key = list(ranked[:1])
-    best = _likeness(_codes(key), targets) if key else 1.0
+    best = _agreement_lower_bound(_codes(key), targets) if key else 1.0
     while best < _NEARLY_ALL and len(key) < min(len(ranked), _MAX_KEY_COLUMNS):
         others = [each for each in ranked if all(each is not member for member in key)]
-        gains = [_likeness(_codes([*key, each]), targets) - best for each in others]
+        gains = [_agreement_lower_bound(_codes([*key, each]), targets) - best for each in others]
         if max(gains) < 0.02:
             break
         key.append(others[int(np.argmax(gains))])
@@ -164,7 +166,7 @@ def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
     """Checks whether a key's groups look like subjects rather than ordinary categories."""
     codes = _codes(key)
     sizes = np.bincount(codes)
-    if len(sizes) < _MIN_GROUPS or sizes.max() > _LARGEST_GROUP * len(codes):
+    if len(sizes) < _MIN_GROUPS or sizes.max() > _MAX_GROUP_FRACTION * len(codes):
         return False
     if _is_repeated(key, columns):
         return True
@@ -205,7 +207,7 @@ def _is_subject(
 
 
 @dataclass(frozen=True, slots=True)
-class _Trial:
+class _SplitComparison:
     """Compares the planned split with a split that holds out whole groups.
 
     ``planned`` contains the planned split's group codes. ``is_newest`` marks the test rows of a
@@ -234,23 +236,25 @@ class _Trial:
         features = np.column_stack([numbers(take(column, rows)) for column in self.inputs])
         targets = (targets - targets.mean(axis=0)) / np.sqrt(variance)
         planned_folds = random.integers(_FOLDS, size=count_groups(self.planned))[self.planned[rows]]
-        planned = _errors(features, targets, planned_folds, is_fitted)[is_tested]
-        if planned.mean() > 1 - _GAP:
+        planned = _out_of_fold_errors(features, targets, planned_folds, is_fitted)[is_tested]
+        if planned.mean() > 1 - _MIN_SCORE_GAP:
             return None
-        held_out = _errors(features, targets, groups % _FOLDS, is_fitted)[is_tested]
+        held_out = _out_of_fold_errors(features, targets, groups % _FOLDS, is_fitted)[is_tested]
         # No model needs to be worse than a constant.
         low, high = float(planned.mean()), min(1.0, float(held_out.mean()))
         members = np.unique(groups[is_tested], return_inverse=True)[1]
         gaps = np.bincount(members, np.sqrt(held_out) - np.sqrt(planned))
         is_significant = gaps.mean() * np.sqrt(len(gaps)) > _STANDARD_ERRORS * gaps.std()
         # Near a perfect score, a small gap is a much larger error.
-        is_large = high > max(low + _GAP, low * _ERROR_RATIO) or high > max(low + 0.01, 1.5 * low)
+        is_large = high > max(low + _MIN_SCORE_GAP, low * _ERROR_RATIO) or high > max(
+            low + 0.01, 1.5 * low
+        )
         if is_significant and is_large:
             return 1 - low, 1 - high
         return None
 
 
-def _errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
+def _out_of_fold_errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
     """Returns each row's out-of-fold squared error."""
     predictions = np.zeros_like(targets)
     for fold in np.unique(folds):

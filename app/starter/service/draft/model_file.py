@@ -27,7 +27,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     main, outcome = choices.main, choices.outcome
     spine = [f'table="lake.{main.name}"']
     spine += [f'time="{choices.time}"'] if choices.time else []
-    spine += [f"label={_label(outcome)}"]
+    spine += [f"label={_label_expression(outcome)}"]
     imports, constants = [], ""
     if not choices.by:
         constants = f"{_split_constants(choices)}\n\n"
@@ -56,12 +56,15 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         "gates": "Gates(significance=0.01)",
         "description": literal(question),
     }
-    lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
+    lines = "".join(_format_argument(key, value) for key, value in arguments.items() if value)
     head = "\n".join([f'"""{question}"""\n', *imports])
-    return f"{head}\n\n{constants}{_comment(choices.assumptions)}MODEL = CanvasModel(\n{lines})\n"
+    return (
+        f"{head}\n\n{constants}{_format_assumptions(choices.assumptions)}MODEL = "
+        f"CanvasModel(\n{lines})\n"
+    )
 
 
-def _argument(name: str, value: str) -> str:
+def _format_argument(name: str, value: str) -> str:
     """Formats a keyword argument on one line, or on several if it is long."""
     if len(name) + len(value) < WIDTH or not value.endswith(")"):
         return f"    {name}={value},\n"
@@ -70,12 +73,12 @@ def _argument(name: str, value: str) -> str:
     return f"    {name}={call}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
 
 
-def _label(outcome: Outcome) -> str:
+def _label_expression(outcome: Outcome) -> str:
     name = literal(outcome.column.name)
     return name if outcome.happened is None else f"col({name}) == {literal(outcome.happened)}"
 
 
-def _comment(assumptions: Sequence[str]) -> str:
+def _format_assumptions(assumptions: Sequence[str]) -> str:
     if not assumptions:
         return ""
     lines = [f"# {HEADING}"]

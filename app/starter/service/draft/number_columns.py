@@ -43,7 +43,7 @@ _IS_TEXT = "is read as text"
 _SAMPLE_SIZE = 1_000
 _FEW_VALUES = 20
 """A column with at most this many values may be categorical, such as 1, 2 and 3+."""
-_FREQUENT = 20
+_MIN_BINARY_ROWS = 20
 _MAX_CODES = 100
 
 
@@ -53,7 +53,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     The type is ``str`` if too many values are not numbers, which a note then says. Raises BadInput
     if the decimal sign is unclear.
     """
-    unit = _unit(values)
+    unit = _dominant_unit(values)
     unitless = replace(values, texts=strip_unit(values.texts, unit)) if unit else values
     if unitless.share(_NUMBER) < MOSTLY:
         return _detect_ambiguous_sign(raw, values) or _detect_mixed_units(raw, values)
@@ -73,7 +73,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
-    errors, are_few = values.mistakes(lambda texts: cast_column(column, texts, "float"))
+    errors, are_few = values.find_invalid(lambda texts: cast_column(column, texts, "float"))
     for text, error in errors.items():
         is_ambiguous = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
         if isinstance(error, Unclear) or is_ambiguous:
@@ -81,7 +81,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
                 f"{raw.location_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
                 "Specify it with --decimal , or --decimal .",
             )
-    if not are_few or _are_names(raw, values, list(errors)):
+    if not are_few or _are_ids_or_categories(raw, values, list(errors)):
         return _as_text(raw, next(iter(errors)), "is not a number")
     finding = Finding("float", unit=unit)
     if text := _first_match(values, r"[.,]\d+-", errors):
@@ -90,14 +90,14 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
             f"{raw.name} are read as negative numbers."
         )
     for text in list(errors):
-        if (digits := _to_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
+        if (digits := _to_ascii_digits(text)) and _can_parse(column, pa.array([digits]), "float"):
             finding.read_as[text] = digits
             del errors[text]
     if is_named_like_an_id(raw.name):  # R writes the id 100000 as 1e+05
         short = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
         finding.read_as |= {text: str(int(float(text))) for text in short.to_pylist()}
     finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
-    if not unit and (is_named_like_an_id(raw.name) or _names_a_key(raw.name)):
+    if not unit and (is_named_like_an_id(raw.name) or _is_key_name(raw.name)):
         finding.read_as_empty(
             raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
         )
@@ -105,7 +105,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     finding.read_as_empty(raw, stray, "invalid in a 0/1 column")
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
-    if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
+    if _can_parse(column, pa.concat_arrays([texts, fixed]), "int"):
         finding.dtype = "int"
     if unit == "%":
         # Without the sign, 12 may mean 12% or 1,200%.
@@ -159,7 +159,7 @@ def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
     )
 
 
-def _names_a_key(name: str) -> bool:
+def _is_key_name(name: str) -> bool:
     return may_be_id_name(name) and not may_be_a_count(name)
 
 
@@ -168,18 +168,20 @@ def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[s
     texts = values.without(finding.read_as)
     floats = cast_column(column, texts, "float")
     fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
-    are_few = len(fractions) <= _FEW_VALUES and values.rows_with(fractions) <= RARE * values.rows
+    are_few = (
+        len(fractions) <= _FEW_VALUES and values.count_rows_with(fractions) <= RARE * values.rows
+    )
     return fractions if are_few else []
 
 
-def _unit(values: Values) -> str:
+def _dominant_unit(values: Values) -> str:
     """Returns the column's dominant unit, or "" if there is none."""
-    units = _units(values)
+    units = _count_units(values)
     unit, rows = units.most_common(1)[0]
     return unit if rows >= MOSTLY * units.total() else ""
 
 
-def _units(values: Values) -> Counter[str]:
+def _count_units(values: Values) -> Counter[str]:
     units = Counter[str]()
     texts, counts = (
         values.texts[:_SAMPLE_SIZE].to_pylist(),
@@ -208,7 +210,7 @@ def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
     """Detects amounts in mixed currencies, which cannot be compared as numbers."""
     if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
         return None
-    usual = _units(values).most_common(1)[0][0]
+    usual = _count_units(values).most_common(1)[0][0]
     texts = values.texts[:_SAMPLE_SIZE].to_pylist()
     other = next((text for text in texts if unit_of(text) != usual), None)
     return None if other is None else _as_text(raw, other, "has a different unit from most values")
@@ -222,9 +224,9 @@ def _as_text(raw: RawColumn, text: str, reason: str) -> Finding:
     return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
 
 
-def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
+def _are_ids_or_categories(raw: RawColumn, values: Values, texts: list[str]) -> bool:
     """Checks whether the non-numeric values are intentional: ids such as C17, or categories."""
-    rows = values.rows_with(texts)
+    rows = values.count_rows_with(texts)
     if is_named_like_an_id(raw.name):
         return rows > 1
     return len(values.texts) <= _FEW_VALUES and rows > len(texts)
@@ -236,7 +238,7 @@ def _to_ascii_digits(text: str) -> str:
     return unicodedata.normalize("NFKC", text) if is_wide and not text.isascii() else ""
 
 
-def _parses(column: Column, texts: pa.Array, dtype: str) -> bool:
+def _can_parse(column: Column, texts: pa.Array, dtype: str) -> bool:
     with suppress(BadColumn):
         cast_column(column, texts, dtype)
         return True
@@ -250,8 +252,8 @@ def _binary_outliers(values: Values, column: Column, texts: pa.Array) -> list[st
     numbers = dict(
         zip(cast_column(column, texts, "float").to_pylist(), texts.to_pylist(), strict=True)
     )
-    rows = {number: values.rows_with([text]) for number, text in numbers.items()}
-    if min(rows.get(0, 0), rows.get(1, 0)) < _FREQUENT:
+    rows = {number: values.count_rows_with([text]) for number, text in numbers.items()}
+    if min(rows.get(0, 0), rows.get(1, 0)) < _MIN_BINARY_ROWS:
         return []
     return [text for number, text in numbers.items() if rows[number] == 1 and number != 2]
 

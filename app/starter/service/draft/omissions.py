@@ -41,7 +41,7 @@ def explain_omissions(
     for table in tables:
         for name, column in table.columns.items():
             if (table.name, name) not in used:
-                screening.leave_out(table.name, name, _reason(table, column, routes))
+                screening.leave_out(table.name, name, _omission_reason(table, column, routes))
 
 
 def _view_columns(view: History | Facts) -> list[ColumnName]:
@@ -61,7 +61,7 @@ def _time_columns(table: Table) -> Iterator[str]:
                 yield step.time
 
 
-def _reason(table: Table, column: Column, routes: Routes) -> str:
+def _omission_reason(table: Table, column: Column, routes: Routes) -> str:
     name = column.name
     if not column.known:
         return "it has no values"

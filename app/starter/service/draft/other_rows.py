@@ -6,7 +6,7 @@ import re
 
 from tondo.app.starter.service.draft.event_times import event_time
 from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import names_a_row_number, stem
+from tondo.app.starter.service.draft.key_names import is_row_number_name, stem
 from tondo.app.starter.service.draft.measures import matching_rows
 from tondo.app.starter.service.draft.tables import Column, Table
 
@@ -32,7 +32,7 @@ def has_other_rows(table: Table, main: Table, label: str) -> bool:
         return False
     pairs = [(as_key(main.columns[name]), as_key(table.columns[name])) for name in shared]
     ids = [(a, b) for a, b in pairs if is_row_id(a) and a.dtype == b.dtype]
-    if any(_overlap(a, b) for a, b in ids if not names_a_row_number(a.name)):
+    if any(_overlap(a, b) for a, b in ids if not is_row_number_name(a.name)):
         return False
     # A sample submission has only ids and the label.
     is_disjoint = any(not _overlap(a, b) for a, b in ids if stem(a.name) or shared == names)

@@ -8,13 +8,13 @@ from dataclasses import replace
 import numpy as np
 
 from tondo.app.starter.service.draft.event_times import event_time, is_update_time
-from tondo.app.starter.service.draft.file_rows import FileRows, beyond_chance
+from tondo.app.starter.service.draft.file_rows import FileRows, chance_corrected
 from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.key_names import (
+    is_entity_name,
     is_own_key,
-    names_a_row_number,
-    names_an_entity,
+    is_row_number_name,
 )
 from tondo.app.starter.service.draft.measures import Ints
 from tondo.app.starter.service.draft.steps import Read
@@ -35,7 +35,7 @@ def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table
     if not rows.compared:
         return table
     # Some exports number their own rows, so that copies differ in that column.
-    ignored = [n for n in rows.compared if names_a_row_number(n) and rows.counts_rows(n)]
+    ignored = [n for n in rows.compared if is_row_number_name(n) and rows.is_row_counter(n)]
     # They differ in the time of the export, too. But files with row ids may be snapshots.
     stamps = [n for n in rows.compared if is_update_time(n) and rows.is_file_constant(n)]
     if event_time(table) not in ("", *stamps) and not any(map(rows.is_unique_in_files, rows.ids)):
@@ -63,7 +63,7 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
         likely = [name for name, fraction in shares.items() if fraction >= _MAJORITY]
         if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
             return table
-    _, first, second = _example(rows, successors)
+    _, first, second = _first_duplicate(rows, successors)
     problem = f"{_describe_repeats(count, table)}, such as one of {first} in {second}"
     if table.is_complete and (is_certain or guidance.confirms(f"{problem}. Are they copies?")):
         return _keep_last(rows, rows.compared, [*table.notes, f"{problem}. Each counts once."])
@@ -80,7 +80,7 @@ def _duplicate_fraction(rows: FileRows, name: str, successors: Ints) -> float:
     shared = int((rows.repeated([name]) & is_known).sum())
     fraction = int(((successors >= 0) & is_known).sum()) / max(1, shared)
     chance = rows.chance([each for each in rows.compared if each != name])
-    return fraction if fraction == 1 else beyond_chance(fraction, chance)
+    return fraction if fraction == 1 else chance_corrected(fraction, chance)
 
 
 def _proves_copies(
@@ -96,7 +96,7 @@ def _proves_copies(
         return False
     if is_row_id:  # without a time, it may be the same payment in each month
         return is_event or count < _MAJORITY * sum(rows.table.file_rows[:-1])
-    return not rows.are_equal_by_chance(name) and (is_event or not names_an_entity(name))
+    return not rows.are_equal_by_chance(name) and (is_event or not is_entity_name(name))
 
 
 def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_main: bool) -> Table:
@@ -115,7 +115,7 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
             continue
         if (successors >= 0).sum() < _MAJORITY * rows.repeated([name]).sum():
             continue  # the id comes back at other times
-        row, first, second = _example(rows, np.where(is_revised, successors, -1))
+        row, first, second = _first_duplicate(rows, np.where(is_revised, successors, -1))
         pair = [row, successors[row]]
         differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
         value = as_key(rows.table.columns[name]).values[row].as_py()
@@ -125,7 +125,11 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
             f"another {differing[0]} in {second} than in {first}"
         )
         # A list of entities has no use for two rows, unless a time says when each one held.
-        is_list = is_own_key(name, table.name) and not (is_main or periods) and rows.agree(name)
+        is_list = (
+            is_own_key(name, table.name)
+            and not (is_main or periods)
+            and rows.ids_agree_across_files(name)
+        )
         is_list = is_list and all(table.columns[n].dtype != "time" for n in differing)
         question = f"{problem}. Should only the row from the last file count?"
         if table.is_complete and (is_list or guidance.confirms(question)):
@@ -147,7 +151,7 @@ def _keep_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Ta
     )
 
 
-def _example(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
+def _first_duplicate(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
     """Returns the first repeated row's index and the names of the two files containing it."""
     row = int(np.argmax(successors >= 0))
     return row, rows.file_name(row), rows.file_name(successors[row])

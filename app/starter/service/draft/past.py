@@ -11,7 +11,7 @@ from tondo.app.starter.service.draft.tables import Column
 from tondo.training.package.arrays import Floats
 
 
-class Past:
+class PriorEvents:
     """An in-memory point-in-time join for evaluating candidate features.
 
     ``keys`` and ``timestamps`` (µs) describe the training rows; ``event_keys`` and ``times``

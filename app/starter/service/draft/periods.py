@@ -45,7 +45,7 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     return Periods(*(moment // step * step for moment in (start, validate, test, end + step)))
 
 
-def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
+def has_room_for_gap(time: Column, outcome: Outcome, gap: int) -> bool:
     """Checks whether enough training rows remain with this gap between the periods."""
     training_end = find_periods(time, outcome, gap).validate - gap
     return bool((labeled_times(time, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION)

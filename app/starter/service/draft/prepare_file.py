@@ -65,9 +65,9 @@ class PrepareFile:
         self._variables: dict[Steps, str] = {}
         self._lines: list[str] = []
         self._called = {"check_files"}
-        results = [f"{literal(table.name)}: {self._variable(table.steps)}" for table in prepared]
+        results = [f"{literal(table.name)}: {self._emit_steps(table.steps)}" for table in prepared]
         self._lines.append(_enclose("return {", results, "}"))
-        names = _list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
+        names = _format_list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
         self._lines.insert(0, _enclose("check_files(", ["folder", names], ")"))
         self._called = _with_callees(self._called)
         script = _SCRIPT.format(
@@ -78,10 +78,10 @@ class PrepareFile:
         )
         self.files = {"prepare.py": script, "test_prepare.py": _TEST}
 
-    def _variable(self, steps: Steps) -> str:
+    def _emit_steps(self, steps: Steps) -> str:
         """Emits code for any steps not yet emitted and returns the result's variable name."""
         if steps not in self._variables:
-            rows = self._variable(steps[:-1]) if steps[1:] else "folder"
+            rows = self._emit_steps(steps[:-1]) if steps[1:] else "folder"
             table = _table_name(steps)
             function, suffix, arguments = self._call(steps[-1], table)
             name = unused_name(f"{word(table)}{suffix}", {*_RESERVED, *self._variables.values()})
@@ -98,7 +98,7 @@ class PrepareFile:
         if steps in self._distinct:
             columns, repeats = row_key(self._distinct[steps])
             expected = [f"expected={repeats}"] if repeats else []
-            yield "check_repeats", [_list("columns", columns), *expected]
+            yield "check_repeats", [_format_list("columns", columns), *expected]
         if isinstance(steps[-1], AddTime | AddTimeOfDay):
             yield "check_blanks", [literal(steps[-1].column)]
 
@@ -112,11 +112,13 @@ class PrepareFile:
                 lists = {"same": same, "per_file": per_file}
                 if set(keys := self._group_keys.get(name, ())) <= set(table.columns):
                     lists["added_up_by"] = keys
-                options[:0] = [_list(option, names) for option, names in lists.items() if names]
-                arguments = [literal(name), _dict("schema", table.schema()), *options]
+                options[:0] = [
+                    _format_list(option, names) for option, names in lists.items() if names
+                ]
+                arguments = [literal(name), _format_dict("schema", table.schema()), *options]
                 return "read", "", arguments
             case DropDuplicates(names):
-                return "drop_duplicates", "_distinct", [_list("columns", names)]
+                return "drop_duplicates", "_distinct", [_format_list("columns", names)]
             case Cast(column, dtype):
                 return "cast", "_typed", [literal(column), literal(dtype)]
             case AddConstant(column):
@@ -124,31 +126,31 @@ class PrepareFile:
             case AddRowNumber(column):
                 return "add_row_number", "_numbered", [literal(column)]
             case AddTime(column, parts, zone):
-                options = [_dict("parts", dict(parts)), *_keywords(zone=zone)]
+                options = [_format_dict("parts", dict(parts)), *_format_keywords(zone=zone)]
                 return "add_time", "_timed", [literal(column), *options]
             case AddTimeOfDay(column, clock, zone):
-                options = _keywords(clock=clock, zone=zone)
+                options = _format_keywords(clock=clock, zone=zone)
                 return "add_time_of_day", "_timed", [literal(column), *options]
             case FillStart(column):
                 return "fill_start", "_with_start", [literal(column)]
             case MarkFilled(column, mark):
-                return "mark_filled", "_marked", [literal(column), *_keywords(mark=mark)]
+                return "mark_filled", "_marked", [literal(column), *_format_keywords(mark=mark)]
             case AddPeriodEnd(column, start, period, zone):
-                options = _keywords(start=start, period=period, zone=zone)
+                options = _format_keywords(start=start, period=period, zone=zone)
                 return "add_period_end", "_with_end", [literal(column), *options]
             case LookUp(other, on, columns):
                 options = [
                     literal(_table_name(other)),
-                    _dict("on", dict(on)),
-                    _dict("columns", dict(columns)),
+                    _format_dict("on", dict(on)),
+                    _format_dict("columns", dict(columns)),
                 ]
-                return "look_up", "_joined", [self._variable(other), *options]
+                return "look_up", "_joined", [self._emit_steps(other), *options]
             case DropLater(other, on, time, other_time):
-                options = [literal(_table_name(other)), _dict("on", dict(on))]
-                options += _keywords(time=time, other_time=other_time)
-                return "drop_later", "_in_time", [self._variable(other), *options]
+                options = [literal(_table_name(other)), _format_dict("on", dict(on))]
+                options += _format_keywords(time=time, other_time=other_time)
+                return "drop_later", "_in_time", [self._emit_steps(other), *options]
             case AddUp(keys, totals):
-                options = [f"keys={literal(keys)}", _dict("totals", dict(totals))]
+                options = [f"keys={literal(keys)}", _format_dict("totals", dict(totals))]
                 return "add_up", "_summary", [literal(table_name), *options]
 
 
@@ -172,20 +174,20 @@ def _with_callees(names: set[str]) -> set[str]:
     return names if called == names else _with_callees(called)
 
 
-def _keywords(**arguments: str) -> list[str]:
+def _format_keywords(**arguments: str) -> list[str]:
     return [f"{name}={literal(value)}" for name, value in arguments.items()]
 
 
-def _list(name: str, items: Sequence[str]) -> str:
+def _format_list(name: str, items: Sequence[str]) -> str:
     return _enclose(f"{name}=[", map(literal, items), "]")
 
 
-def _dict(name: str, entries: Mapping[str, str | tuple[str, ...]]) -> str:
-    pairs = [f"{literal(key)}: {_value(value)}" for key, value in entries.items()]
+def _format_dict(name: str, entries: Mapping[str, str | tuple[str, ...]]) -> str:
+    pairs = [f"{literal(key)}: {_format_value(value)}" for key, value in entries.items()]
     return _enclose(f"{name}={{", pairs, "}")
 
 
-def _value(value: str | tuple[str, ...]) -> str:
+def _format_value(value: str | tuple[str, ...]) -> str:
     if isinstance(value, str):
         return literal(value)
     return f"({', '.join(map(literal, value))}{'' if value[1:] else ','})"

@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.calendar_features import calendar_notes
 from tondo.app.starter.service.draft.choices import Choices, choose
 from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.coverage import coverage_notes
-from tondo.app.starter.service.draft.damaged_cells import EXPORT_IN_FULL
+from tondo.app.starter.service.draft.damaged_cells import REEXPORT_HINT
 from tondo.app.starter.service.draft.dominant_keys import dominant_key_notes
 from tondo.app.starter.service.draft.duplicates import without_duplicates
 from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
@@ -124,8 +124,8 @@ def draft_project(
         for table in tables
     ]
     choices = choose(tables, target, ahead, timing, guidance)
-    _require_plain_keys(choices)
-    _require_plain_sources(choices)
+    _reject_scientific_keys(choices)
+    _require_ascii_source_names(choices)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
     script = PrepareFile(prepared, originals, distinct)
@@ -149,7 +149,7 @@ def draft_project(
         *_decision_notes(choices),
         *(() if answer else answer_notes(choices.outcome)),
         *pending_label_notes(choices),
-        *_incomplete_rows(choices),
+        *_excluded_row_notes(choices),
         *dict.fromkeys(coverage_notes(choices)),
         *file_notes,
         *_reading_notes(tables),
@@ -189,17 +189,17 @@ def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
     return [source for name, source in choices.sources().items() if name in names]
 
 
-def _require_plain_keys(choices: Choices) -> None:
+def _reject_scientific_keys(choices: Choices) -> None:
     """Raises BadInput for keys in scientific notation, which ingestion would reject."""
     for table, _ in choices.sources().values():
         for name, cell in table.scientific.items():
             if table.schema().get(name) == "int":
                 raise BadInput(
-                    f"{cell}, but an id in scientific notation may have lost digits", EXPORT_IN_FULL
+                    f"{cell}, but an id in scientific notation may have lost digits", REEXPORT_HINT
                 )
 
 
-def _require_plain_sources(choices: Choices) -> None:
+def _require_ascii_source_names(choices: Choices) -> None:
     for name, (table, _) in choices.sources().items():
         if not name.isascii():
             raise BadInput(
@@ -265,7 +265,7 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
     yield from choices.notes
 
 
-def _incomplete_rows(choices: Choices) -> Iterator[str]:
+def _excluded_row_notes(choices: Choices) -> Iterator[str]:
     for table, time in choices.sources().values():
         if table.name == choices.main.name:
             required = [choices.outcome.column.name, choices.time, *choices.by]

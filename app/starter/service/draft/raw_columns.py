@@ -87,7 +87,7 @@ class RawColumn:
     def add(self, file: DataFile, piece: Piece, values: Any) -> None:
         """Adds an Arrow array or a list of JSON values."""
         if isinstance(values, list):
-            values = self._array(values)
+            values = self._to_array(values)
         if pa.types.is_dictionary(values.type):
             values, self.is_text = values.dictionary_decode(), True
         if values.null_count == len(values):
@@ -100,7 +100,7 @@ class RawColumn:
         if self.decimal in (None, UNCLEAR):
             self.decimal = piece.decimal or self.decimal
 
-    def _array(self, values: list[Any]) -> pa.Array:
+    def _to_array(self, values: list[Any]) -> pa.Array:
         try:
             return pa.array(values)
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
@@ -115,7 +115,7 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
     rows, is_full = 0, False
     for file in files:
         reader = open_file(file, format, {})
-        headers = dict(_headers(reader.names, file, columns))
+        headers = dict(_register_columns(reader.names, file, columns))
         for name in file.folders:
             if name not in headers:
                 columns.setdefault(name, RawColumn(name, name)).files.append(file)
@@ -133,11 +133,13 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
     return list(columns.values())
 
 
-def _headers(
+def _register_columns(
     headers: Sequence[str], file: DataFile, columns: dict[str, RawColumn]
 ) -> Iterator[tuple[str, str]]:
     """Registers a file's columns and yields (name, header) for each readable column."""
-    pairs = [(_name(header), header) for header in headers if header and not is_index(header)]
+    pairs = [
+        (_normalize_header(header), header) for header in headers if header and not is_index(header)
+    ]
     counts = Counter(name for name, _ in pairs)
     for name, header in pairs:
         # Price ($) and Price (€) would get the same name, so they are reported by their headers.
@@ -156,5 +158,5 @@ def _headers(
             yield column_name, header
 
 
-def _name(header: str) -> str:
+def _normalize_header(header: str) -> str:
     return normalize_name(unicodedata.normalize("NFC", header))

@@ -15,19 +15,23 @@ def reading_options(table: Table) -> list[str]:
     """Returns a table's format options as Python keyword arguments, like ``times="UTC"``."""
     options = []
     for name, value in table.format.given().items():
-        text = f"{name}={_source(value)}"
+        text = f"{name}={_to_python_source(value)}"
         if len(text) > _WIDTH and isinstance(value, Mapping):
-            lines = "".join(f"        {_source(k)}: {_source(v)},\n" for k, v in value.items())
+            lines = "".join(
+                f"        {_to_python_source(k)}: {_to_python_source(v)},\n"
+                for k, v in value.items()
+            )
             text = f"{name}={{\n{lines}    }}"
         options.append(text)
     return options
 
 
-def _source(value: Any) -> str:
+def _to_python_source(value: Any) -> str:
     if isinstance(value, Mapping):
-        return f"{{{', '.join(f'{_source(k)}: {_source(v)}' for k, v in value.items())}}}"
+        pairs = (f"{_to_python_source(k)}: {_to_python_source(v)}" for k, v in value.items())
+        return f"{{{', '.join(pairs)}}}"
     if isinstance(value, tuple):
-        return f"[{', '.join(map(_source, value))}]"
+        return f"[{', '.join(map(_to_python_source, value))}]"
     if value is None:
         return "None"
     # Spellings often differ only in characters that cannot be seen.

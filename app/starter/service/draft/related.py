@@ -14,16 +14,16 @@ from tondo.app.starter.service.draft.completions import OpenRows, completion_tim
 from tondo.app.starter.service.draft.early_rows import recent_row_note
 from tondo.app.starter.service.draft.event_times import (
     Validity,
-    companions,
     find_validity,
+    fraction_later,
     is_creation_time,
     is_end_of_validity,
     is_latest,
     is_update_time,
     is_validity_time,
     late_time_reason,
-    later_share,
     latest_flags,
+    null_indicator_columns,
 )
 from tondo.app.starter.service.draft.ids import is_category
 from tondo.app.starter.service.draft.key_names import is_own_key
@@ -43,7 +43,7 @@ from tondo.app.starter.service.draft.measures import (
     shared_codes,
     take,
 )
-from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.past import PriorEvents
 from tondo.app.starter.service.draft.preparing import (
     Join,
     columns_of,
@@ -66,12 +66,12 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.time_option import TimeChoice
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
 from tondo.app.starter.service.draft.version_conflicts import expiry_note, version_conflict_notes
-from tondo.app.starter.service.draft.views import Facts, History, fitting_windows, usual_window
+from tondo.app.starter.service.draft.views import Facts, History, default_window, fitting_windows
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
 from tondo.training.leaks import LEAK_THRESHOLD
 
-_FEW, _NEARLY_ALL = 0.02, 0.98
+_NEGLIGIBLE_FRACTION, _NEARLY_ALL = 0.02, 0.98
 _MAX_AGGREGATED, _MAX_ENTITIES = 12, 4
 _MIN_EXPECTED = 20
 """The expected class count above which a near-total absence is not due to chance."""
@@ -145,8 +145,8 @@ class LinkedViews:
                 continue
             source, time = timed[table.name].table, timed[table.name].time
             is_listed = self._matches(table, join) >= 0
-            is_hidden = is_listed & (self._past(source, join, time).count() == 0)
-            if is_hidden.sum() <= _FEW * is_listed.sum():
+            is_hidden = is_listed & (self._prior_events(source, join, time).count() == 0)
+            if is_hidden.sum() <= _NEGLIGIBLE_FRACTION * is_listed.sum():
                 yield facts
             elif table.is_complete:
                 copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
@@ -177,11 +177,11 @@ class LinkedViews:
         if validity := find_validity(table, join.other_columns):
             self._add_versions(table, join, validity)
             return
-        if self._time and time and not _has_own_key(table, join.other_columns):
+        if self._time and time and not _is_primary_key(table, join.other_columns):
             self._screen_open_rows(table, join, time)
         if is_unique(table, join.other_columns):
             self._add_row(table, join, time)
-        elif repeats := _accidental_repeats(table, join.other_columns, time):
+        elif repeats := _count_duplicate_keys(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
                 f"{repeats:,} rows repeat one. Where they differ, the model reads only one: "
@@ -215,19 +215,19 @@ class LinkedViews:
         """Returns the join key columns for the evidence rows."""
         return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
 
-    def _past(self, table: Table, join: Join, time: str) -> Past:
+    def _prior_events(self, table: Table, join: Join, time: str) -> PriorEvents:
         events = columns_of(table, join.other_columns)
-        return Past(self._keys(join), self._moments, events, table.columns[time])
+        return PriorEvents(self._keys(join), self._moments, events, table.columns[time])
 
     def _matches(self, table: Table, join: Join) -> Ints:
         """Returns the matching row index in ``table`` for each evidence row, or -1."""
         return matching_rows(self._keys(join), columns_of(table, join.other_columns))
 
-    def _later_share(self, times: Column) -> float:
+    def _late_fraction(self, times: Column) -> float:
         """Returns the fraction of looked-up times that are later than the prediction time."""
         if not self._time:
             return 0.0
-        return later_share(times, take(self._main.columns[self._time], self._evidence.rows))
+        return fraction_later(times, take(self._main.columns[self._time], self._evidence.rows))
 
     def _add_row(self, table: Table, join: Join, time: str) -> None:
         """Adds a table with one row per key: entity attributes, or an event like a delivery."""
@@ -243,10 +243,10 @@ class LinkedViews:
                 reason = f"{reason}, so it seems to be written afterwards"
                 self._screening.suspect(table.name, name, reason)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
-        late = {c.name: self._later_share(take(c, rows)) for c in times}
-        if not time or late[time] <= _FEW or is_update_time(time):
+        late = {c.name: self._late_fraction(take(c, rows)) for c in times}
+        if not time or late[time] <= _NEGLIGIBLE_FRACTION or is_update_time(time):
             for name in (n for n in late if is_update_time(n) or n == default_time):
-                if late[name] > _FEW:
+                if late[name] > _NEGLIGIBLE_FRACTION:
                     self._screening.note(
                         f"Check: {table.name} has only current values, and its {name} is later "
                         f"than {self._time} in {late[name]:.0%} of the rows. If values have "
@@ -257,13 +257,15 @@ class LinkedViews:
             del late[time]
             if is_main_key:
                 table, time = self._shift_to_period_end(table, join, time)
-            rows = self._past(table, join, time).latest()
+            rows = self._prior_events(table, join, time).latest()
             self._require_earlier(rows >= 0, table, join, time)
             if not is_main_key:
                 self._require_not_final(rows >= 0, table, time)
-        reasons = {n: late_time_reason(n, self._time) for n in late if late[n] > _FEW}
+        reasons = {
+            n: late_time_reason(n, self._time) for n in late if late[n] > _NEGLIGIBLE_FRACTION
+        }
         for later in [*reasons]:
-            flags = companions(table, table.columns[later])
+            flags = null_indicator_columns(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
                 reason = (
                     f"it shows whether there is a {later}, which is often later than {self._time}"
@@ -290,16 +292,18 @@ class LinkedViews:
         Using such a column as the event time would leak that a future event exists.
         """
         main, column = self._main, table.columns[time]
-        is_late = self._later_share(take(column, self._matches(table, join))) > _FEW
+        is_late = (
+            self._late_fraction(take(column, self._matches(table, join))) > _NEGLIGIBLE_FRACTION
+        )
         if is_late and is_latest(time):
             return True
         if is_unique(main, join.columns):
             return False
         # An entity exists before the rows that refer to it.
-        if is_late and _has_own_key(table, join.other_columns) and not is_creation_time(time):
+        if is_late and _is_primary_key(table, join.other_columns) and not is_creation_time(time):
             return True
         keys, referring = columns_of(table, join.other_columns), columns_of(main, join.columns)
-        rows = Past(keys, numbers(column), referring, main.columns[self._time])
+        rows = PriorEvents(keys, numbers(column), referring, main.columns[self._time])
         latest = rows.count(-DAY, DAY)
         is_last = (latest > 0) & (rows.count(DAY, np.inf) == 0)
         has_several_days = rows.count(end=np.inf) > latest
@@ -315,7 +319,8 @@ class LinkedViews:
             classes = np.column_stack([classes[:, 0], 1 - classes[:, 0]])
         expected = classes.mean(axis=0) * has_happened.sum()
         if (
-            (expected >= _MIN_EXPECTED) & (classes[has_happened].sum(axis=0) <= _FEW * expected)
+            (expected >= _MIN_EXPECTED)
+            & (classes[has_happened].sum(axis=0) <= _NEGLIGIBLE_FRACTION * expected)
         ).any():
             self._reject_unless_kept(
                 table,
@@ -328,7 +333,7 @@ class LinkedViews:
         if not (self._time and time):
             return False
         has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
-        past = self._past(table, join, time)
+        past = self._prior_events(table, join, time)
         same = past.count(-DAY + 1 if has_dates else 0, 1)
         return bool(same.sum() > 0.5 * past.count(end=np.inf).sum())
 
@@ -391,7 +396,7 @@ class LinkedViews:
             )
 
     def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
-        rows = self._past(table, join, validity.start).latest()
+        rows = self._prior_events(table, join, validity.start).latest()
         self._require_earlier(rows >= 0, table, join, validity.start)
         revealing = [name for name in validity.revealing if name not in join.other_columns]
         reasons = dict.fromkeys(revealing, "it is only known when the period has ended")
@@ -401,7 +406,10 @@ class LinkedViews:
                     "it shows whether the period has ended. If it is known from its start, add "
                     f"--keep {self._screening.label(table.name, name)}"
                 )
-            if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
+            if (
+                column.dtype == "time"
+                and self._late_fraction(take(column, rows)) > _NEGLIGIBLE_FRACTION
+            ):
                 reasons.setdefault(name, late_time_reason(name, self._time))
         self._add_facts(table, join, validity.start, rows, reasons)
         for note in version_conflict_notes(table, join.other_columns, validity):
@@ -470,7 +478,7 @@ class LinkedViews:
         """
         screening, is_listed = self._screening, rows >= 0
         if not is_listed.any():
-            raise _UnusableTable(_no_match(join))
+            raise _UnusableTable(_no_match_reason(join))
         self._check_presence_leak(is_listed, source or table)
         if not (time or source) and self._evidence.implies_outcome(~is_listed):
             name = self._evidence.outcome.column.name  # as when former customers are deleted
@@ -546,7 +554,11 @@ class LinkedViews:
         for column in columns_of(table, names):
             values = take(column, rows)
             reason = self._evidence.leak(values, limit=limit)
-            if not reason and groups.can_tell and groups.include(take(column, all_rows)):
+            if (
+                not reason
+                and groups.has_enough_variation
+                and groups.include(take(column, all_rows))
+            ):
                 reason = self._screening.computed_from_outcome(join.columns)
             if not reason and is_unique(table, join.other_columns):
                 reason = self._totals.reason(join.columns, take(column, all_rows))
@@ -575,7 +587,7 @@ class LinkedViews:
         return _NEAR_PERFECT_FIT if is_earlier and is_quantity else LEAK_THRESHOLD
 
     def _add_events(self, table: Table, join: Join, time: str) -> None:
-        past, keys = self._past(table, join, time), join.other_columns
+        past, keys = self._prior_events(table, join, time), join.other_columns
         is_main_key = bool(self._time) and is_unique(self._main, join.columns)
         has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
         # With dates only, same-day rows count as line items only if nearly every row has some.
@@ -588,7 +600,7 @@ class LinkedViews:
             self._add_summary(table, join, time)
             return
         table, time = self._shift_to_period_end(table, join, time)
-        past = self._past(table, join, time)
+        past = self._prior_events(table, join, time)
         self._require_earlier(past.count() > 0, table, join, time)
         if not self._time:
             self._check_presence_leak(past.count() > 0, table)
@@ -614,7 +626,7 @@ class LinkedViews:
         self._note_missing_time(table)
 
     def _select_aggregates(
-        self, table: Table, flags: Sequence[str], past: Past, limit: float
+        self, table: Table, flags: Sequence[str], past: PriorEvents, limit: float
     ) -> list[Column]:
         """Selects the most informative event columns to aggregate, excluding leaks."""
         scores = {}
@@ -651,10 +663,10 @@ class LinkedViews:
         if not self._time:
             return []
         times = table.columns[time]
-        usual = usual_window(times, count_groups(key_codes(table, join.other_columns)))
+        usual = default_window(times, count_groups(key_codes(table, join.other_columns)))
         return list(dict.fromkeys([usual, *fitting_windows(times)[:3]]))
 
-    def _reveals_same_day(self, past: Past, times: Column) -> bool:
+    def _reveals_same_day(self, past: PriorEvents, times: Column) -> bool:
         """Checks whether date-only rows leak an outcome from later the same day."""
         has_only_dates = len(np.unique(times.times % DAY)) <= 2  # two with daylight saving time
         if not (self._time and has_only_dates):
@@ -670,7 +682,7 @@ class LinkedViews:
         """
         if not self._time or is_validity_time(time) or self._screening.keeps(table.name, ""):
             return table, time
-        zone, past = table.format.zone or "UTC", self._past(table, join, time)
+        zone, past = table.format.zone or "UTC", self._prior_events(table, join, time)
         period = stamped_period(table.columns[time], zone)
         if not period and self._reveals_same_day(past, table.columns[time]):
             period = "day"
@@ -687,8 +699,8 @@ class LinkedViews:
         delayed = with_period_end(table, name, time, "date" if is_mixed else period, zone)
         if all(  # a source has one event time for all its links
             (
-                self._past(table, each, time).count()
-                <= self._past(delayed, each, name).count(end=1)
+                self._prior_events(table, each, time).count()
+                <= self._prior_events(delayed, each, name).count(end=1)
             ).all()
             for each in self._routes.joins[table.name]
         ):
@@ -706,8 +718,8 @@ class LinkedViews:
 
     def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
         if not (self._matches(table, join) >= 0).any():
-            raise _UnusableTable(_no_match(join))
-        if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
+            raise _UnusableTable(_no_match_reason(join))
+        if has_past.sum() <= _NEGLIGIBLE_FRACTION * (self._matches(table, join) >= 0).sum():
             amount = "almost none" if has_past.any() else "none"
             raise _UnusableTable(
                 f"{amount} of its rows exist at prediction time: {table.name}.{time} is not before "
@@ -738,18 +750,18 @@ class LinkedViews:
             )
 
 
-def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
+def _is_primary_key(table: Table, keys: Sequence[str]) -> bool:
     """Checks whether ``keys`` is named like the table's primary key, such as customers.id."""
     return len(keys) <= 2 and is_own_key(keys[-1], table.name)  # the first may be a tenant
 
 
-def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
+def _count_duplicate_keys(table: Table, keys: Sequence[str], time: str) -> int:
     """Counts duplicate keys in a lookup table. Returns 0 for other kinds of table."""
     column = table.columns[keys[0]]
-    is_list = _has_own_key(table, keys) and not time
+    is_list = _is_primary_key(table, keys) and not time
     if len(keys) > 1 or column.distinct < (0.5 if is_list else 0.9) * column.known:
         return 0
-    if not _has_own_key(table, keys):
+    if not _is_primary_key(table, keys):
         plain = [name for name, each in table.columns.items() if "<" not in each.dtype]
         if count_groups(key_codes(table, plain)) > column.distinct:  # the repeats differ
             return 0
@@ -757,7 +769,7 @@ def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
     return 0 if has_versions else column.known - column.distinct
 
 
-def _no_match(join: Join) -> str:
+def _no_match_reason(join: Join) -> str:
     return f"it does not match the {' and '.join(join.columns)} of any row with a known outcome"
 
 

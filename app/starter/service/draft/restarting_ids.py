@@ -14,7 +14,7 @@ from tondo.app.starter.service.draft.file_rows import FileRows
 from tondo.app.starter.service.draft.guidance import FILE, ColumnName, Guidance, no_answer
 from tondo.app.starter.service.draft.id_scopes import IdScopes
 from tondo.app.starter.service.draft.ids import as_key
-from tondo.app.starter.service.draft.key_names import is_own_key, names_an_entity, stem, table_stems
+from tondo.app.starter.service.draft.key_names import is_entity_name, is_own_key, stem, table_stems
 from tondo.app.starter.service.draft.links import find_links
 from tondo.app.starter.service.draft.prepare_functions import file_label, prefix_ids
 from tondo.app.starter.service.draft.steps import Read
@@ -30,7 +30,7 @@ def with_ids_per_file(
     """
     suspects = {key: True for key, scope in guidance.within.items() if scope == FILE}
     for table in tables:
-        suspects = _suspects(table) | suspects
+        suspects = _find_restarting_ids(table) | suspects
     if not suspects:
         return list(tables)
     links = find_links(tables, predicted, replace(guidance, ask=no_answer))
@@ -43,7 +43,7 @@ def with_ids_per_file(
         visited |= set(columns)
         owner, label = by_name[key[0]], ".".join(key)
         scopes = {guidance.within[each] for each in columns if each in guidance.within}
-        if scopes - {FILE} or (not scopes and _is_explained(owner, columns, by_name)):
+        if scopes - {FILE} or (not scopes and _is_disambiguated(owner, columns, by_name)):
             continue
         issue = f"{key[1]} seems to restart in each file of {owner.name}"
         restarts = suspects[key] or guidance.ask_yes_no(f"{issue}. Are ids local to each file?")
@@ -67,7 +67,7 @@ def with_ids_per_file(
     return list(by_name.values())
 
 
-def _suspects(table: Table) -> dict[ColumnName, bool]:
+def _find_restarting_ids(table: Table) -> dict[ColumnName, bool]:
     """Maps each id column that may restart per file to whether the evidence is conclusive."""
     if np.count_nonzero(table.file_rows) < 2:
         return {}
@@ -75,27 +75,31 @@ def _suspects(table: Table) -> dict[ColumnName, bool]:
     has_events = bool(time) and not rows.is_file_constant(time)
     suspects = {}
     for name in rows.compared:
-        if name not in rows.ids and not (is_own_key(name, table.name) and rows.counts_rows(name)):
+        if name not in rows.ids and not (
+            is_own_key(name, table.name) and rows.is_row_counter(name)
+        ):
             continue
         scopes = IdScopes(table, name, rows.files)
         if not scopes.is_shared or scopes.agrees:
             continue
         # Entities persist, so each file may be a snapshot of the same ones.
-        is_entity = any(map(names_an_entity, [name] if stem(name) else table_stems(table.name)))
+        is_entity = any(map(is_entity_name, [name] if stem(name) else table_stems(table.name)))
         is_primary = is_own_key(name, table.name)
         if scopes.is_unique and (is_primary or not is_entity):
             is_event = has_events or (bool(stem(name)) and not time)
             suspects[table.name, name] = (
                 not is_entity
                 and is_event
-                and (is_primary or (scopes.counts_events and scopes.has_own_ranges))
+                and (is_primary or (scopes.increases_over_time and scopes.has_own_ranges))
             )
         elif attributes := scopes.attributes(over_time=is_entity):
-            suspects[table.name, name] = time in attributes and scopes.counts_events
+            suspects[table.name, name] = time in attributes and scopes.increases_over_time
     return suspects
 
 
-def _is_explained(owner: Table, columns: Sequence[ColumnName], tables: dict[str, Table]) -> bool:
+def _is_disambiguated(
+    owner: Table, columns: Sequence[ColumnName], tables: dict[str, Table]
+) -> bool:
     """Checks whether a lookup table or a shared per-file column already disambiguates the ids."""
     if any(is_own_key(n, t) and tables[t].columns[n].is_unique for t, n in columns):
         return True
@@ -107,12 +111,12 @@ def _is_explained(owner: Table, columns: Sequence[ColumnName], tables: dict[str,
     )
 
 
-def _labels(table: Table) -> list[str]:
+def _file_labels(table: Table) -> list[str]:
     return [file_label(path, table.name) for path in table.relative_paths()]
 
 
 def _require_same_files(table: Table, column: str, owner: Table, key: str) -> None:
-    labels, owner_labels = set(_labels(table)), set(_labels(owner))
+    labels, owner_labels = set(_file_labels(table)), set(_file_labels(owner))
     if len(table.files) < 2 or 2 * len(labels & owner_labels) <= min(
         len(labels), len(owner_labels)
     ):
@@ -129,7 +133,7 @@ def _prefix_column(table: Table, name: str) -> Table:
     ids, starts = as_key(table.columns[name]).values, np.cumsum([0, *table.file_rows])
     parts = [
         prefix_ids(pa.table({name: ids[start:end]}), name, label)
-        for start, end, label in zip(starts[:-1], starts[1:], _labels(table), strict=True)
+        for start, end, label in zip(starts[:-1], starts[1:], _file_labels(table), strict=True)
     ]
     column = Column(name, "str", pa.concat_tables(parts)[name].combine_chunks())
     earlier = [n for step in table.steps if isinstance(step, Read) for n in step.per_file]

@@ -33,7 +33,7 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
         codes = key_codes(table, [column.name, time] if time else [column.name])
         if not is_primary and count_groups(codes) > column.distinct:
             continue  # it comes back at other times, as a customer does
-        count, changed = _revisions(rows, codes)
+        count, changed = _count_revisions(rows, codes)
         if count and (is_primary or len(changed) <= _MAX_CHANGED_COLUMNS):
             yield (
                 f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
@@ -44,7 +44,7 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
             return
 
 
-def _revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
+def _count_revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
     """Returns the number of revised rows within files, and the columns that changed."""
     keyed = np.flatnonzero(codes >= 0)
     groups = combine_codes(codes[keyed], rows.files[keyed])

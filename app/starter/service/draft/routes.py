@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tondo.app.starter.service.draft.event_times import event_time, find_validity, is_update_time
-from tondo.app.starter.service.draft.further_links import repeats_key, unfollowed_links
+from tondo.app.starter.service.draft.further_links import is_redundant_key, unfollowed_links
 from tondo.app.starter.service.draft.guidance import ColumnName
 from tondo.app.starter.service.draft.ids import is_named_id, is_row_id
 from tondo.app.starter.service.draft.key_names import is_id_name, subject
@@ -28,7 +28,7 @@ from tondo.app.starter.service.draft.preparing import (
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.unread_times import is_like_short_times
 
-_MOSTLY = 0.5
+_MIN_MATCH_RATE = 0.5
 TOO_LARGE = "it is too large to prepare here: join or aggregate its rows in your database first"
 
 
@@ -122,13 +122,13 @@ def find_routes(
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     previous = routes.previous = _find_predecessors(routes.tables, main, links)
     joins = {
-        name: _joins(routes.tables[before], routes.tables[name], links)
+        name: _candidate_joins(routes.tables[before], routes.tables[name], links)
         for name, before in previous.items()
     }
     for name, before in previous.items():
         for left, right in links.named_between(before, name):
             if not any((left, right) in join.pairs for join in joins[name]):
-                joins[name].append(_join(before, name, (left, right), links))
+                joins[name].append(_build_join(before, name, (left, right), links))
         routes.followed += [
             ((before, left), (name, right)) for j in joins[name] for left, right in j.pairs
         ]
@@ -151,7 +151,7 @@ def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
     if name not in routes.previous:
         return False
     near = routes.tables[routes.previous[name]]
-    return repeats_key(routes.tables[name], column, near, routes.steps[name][0], links)
+    return is_redundant_key(routes.tables[name], column, near, routes.steps[name][0], links)
 
 
 def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
@@ -179,7 +179,7 @@ def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]
 
 
 def _link_join(link: Link, links: Links) -> Join:
-    return _join(link.source[0], link.target[0], (link.source[1], link.target[1]), links)
+    return _build_join(link.source[0], link.target[0], (link.source[1], link.target[1]), links)
 
 
 def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
@@ -231,10 +231,10 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
     return previous
 
 
-def _joins(table: Table, other: Table, links: Links) -> list[Join]:
+def _candidate_joins(table: Table, other: Table, links: Links) -> list[Join]:
     """Returns the candidate joins between two tables, on single or composite keys."""
     pairs = links.between(table.name, other.name)
-    singles = [_join(table.name, other.name, pair, links) for pair in pairs]
+    singles = [_build_join(table.name, other.name, pair, links) for pair in pairs]
     tenants = {join.pairs[0] for join in singles if join.pairs[1:]}
     singles = [
         j for j in singles if j.pairs[-1] not in tenants or is_unique(other, j.other_columns)
@@ -248,7 +248,7 @@ def _joins(table: Table, other: Table, links: Links) -> list[Join]:
         finest = max(count_groups(key_codes(other, join.other_columns)) for join in singles)
         groups = count_groups(key_codes(other, right))
         matches = matching_rows(columns_of(table, left), columns_of(other, right)) >= 0
-        if groups > finest and matches.mean() > _MOSTLY:
+        if groups > finest and matches.mean() > _MIN_MATCH_RATE:
             is_timed = time_of_events(other) and not is_unique(other, right)
             # A version holds for its whole key, whereas events also count for each part of it.
             has_events = is_timed and not find_validity(other, right)
@@ -258,7 +258,7 @@ def _joins(table: Table, other: Table, links: Links) -> list[Join]:
     return by_row_id if by_row_id and not time_of_events(other) else singles
 
 
-def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
+def _build_join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
     """Builds the join for a link, including the tenant column if there is one."""
     left, right = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
     return Join(left, right) if len(left) == len(right) else Join(left[-1:], right[-1:])
@@ -323,9 +323,9 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
         routes.unused[name] = f"it is reached through {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
-        routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _many_to_many_reason(
-            name, parent
-        )
+        routes.unused[name] = _duplicate_key_reason(
+            table, routes.steps[name][0]
+        ) or _many_to_many_reason(name, parent)
         return
     if not (parent_table.is_complete and table.is_complete):
         routes.unused[name] = TOO_LARGE
@@ -337,7 +337,7 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
         is_history = not all(is_unique(parent_table, r.other_columns) for r in routes.joins[parent])
         if is_history and not time_of_events(table) and (time := time_of_events(parent_table)):
             inherited.append(time)
-        copies = _copies(inherited, prefix, table)
+        copies = _inherited_names(inherited, prefix, table)
         table = with_lookups(table, parent_table, upward, {new: old for old, new in copies.items()})
         routes.ids |= {(name, new) for new in copies.values()}
         routes.changes.setdefault(name, []).append(
@@ -350,7 +350,7 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
     routes.tables[name] = table
 
 
-def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
+def _inherited_names(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
     """Maps parent column names to unused names in ``table``."""
     copies: dict[str, str] = {}
     for name in dict.fromkeys(names):
@@ -360,7 +360,7 @@ def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str
     return copies
 
 
-def _repeated_keys(table: Table, join: Join) -> str:
+def _duplicate_key_reason(table: Table, join: Join) -> str:
     """Returns the reason to skip a lookup table with a few duplicate keys, or ""."""
     repeats = table.rows - count_groups(key_codes(table, join.other_columns))
     if not 0 < repeats <= table.rows / 10:

@@ -6,7 +6,7 @@ import pyarrow as pa
 
 from tondo.app.starter.service.draft.event_times import event_time, is_update_time
 from tondo.app.starter.service.draft.ids import as_key
-from tondo.app.starter.service.draft.key_names import is_own_key, may_be_id_name, names_a_row_number
+from tondo.app.starter.service.draft.key_names import is_own_key, is_row_number_name, may_be_id_name
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
 
@@ -19,7 +19,7 @@ def row_key(table: Table) -> tuple[list[str], int]:
     counters = [
         name
         for name, column in columns.items()
-        if names_a_row_number(name) and column.is_unique and not is_own_key(name, table.name)
+        if is_row_number_name(name) and column.is_unique and not is_own_key(name, table.name)
     ]
     ids = [name for name in ids if name not in counters]
     time = event_time(table)

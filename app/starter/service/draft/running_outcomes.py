@@ -12,12 +12,12 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 from tondo.training.package.arrays import Floats
 
-_EARLIEST_ROWS, _SAMPLE, _MIN_CHANGES = 200_000, 3_000, 30
+_EARLIEST_ROWS, _SAMPLE_SIZE, _MIN_CHANGES = 200_000, 3_000, 30
 _MAX_KEYS, _MAX_CLASSES = 8, 3
-_LENGTHS = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE)
+_LENGTHS = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE_SIZE)
 _WINDOWS = (HOUR, *(days * DAY for days in (1, 3, 7, 14, 28, 30, 60, 90, 180, 365)))
 _DECAYS = (0.3, 0.5, 0.7, 0.8, 0.9, 0.95)
-_EQUAL, _SIMILAR = 0.01, 0.25
+_EXCLUDE_THRESHOLD, _WARN_THRESHOLD = 0.01, 0.25
 """The unexplained variance below which a column is left out, or gets a warning."""
 
 
@@ -37,11 +37,11 @@ def without_running_outcomes(
     keys = [ids.get(name, (name,)) for name in groups[:_MAX_KEYS]]
     keys += [tuple(groups[:2]), ()]
     outcomes = screening.evidence.outcome.numbers()
-    matches = sorted(_matches(table, candidates, time, keys, outcomes), reverse=True)
+    matches = sorted(_find_matches(table, candidates, time, keys, outcomes), reverse=True)
     for name, (misfit, key) in {name: (misfit, key) for misfit, name, key in matches}.items():
         same = f" for the same {' and '.join(key)}" if key else ""
         description = f"a running mean or sum of {label}{same} that includes the row to predict"
-        if misfit > _EQUAL:
+        if misfit > _EXCLUDE_THRESHOLD:
             fix = "If so, the score is too high: compute it from earlier rows only."
             screening.warn(table.name, name, f"Check: {name} may be {description}. {fix}")
         elif screening.suspect(table.name, name, f"it seems to be {description}"):
@@ -49,7 +49,7 @@ def without_running_outcomes(
     return [name for name in names if name not in leaks]
 
 
-def _matches(
+def _find_matches(
     table: Table, names: Sequence[str], time: str, keys: Sequence[tuple[str, ...]], outcomes: Floats
 ) -> Iterator[tuple[float, str, tuple[str, ...]]]:
     """Yields (misfit, column, key) for each column that resembles a running aggregate."""
@@ -60,13 +60,13 @@ def _matches(
     for key in dict.fromkeys(keys) if columns else ():
         codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
         rows = labeled[codes[labeled] >= 0]
-        rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE]
+        rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE_SIZE]
         repeats = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
         for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeats) else ():
             aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
                 misfit = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
-                if misfit < _SIMILAR:
+                if misfit < _WARN_THRESHOLD:
                     yield misfit, column.name, key
 
 
@@ -97,7 +97,7 @@ def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: In
     rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
     if np.count_nonzero(values[rows] - values[rows - 1]) < _MIN_CHANGES:
         return 1.0
-    close = aggregates[:, _residual_variance(values[rows], aggregates[rows]) < _SIMILAR]
+    close = aggregates[:, _residual_variance(values[rows], aggregates[rows]) < _WARN_THRESHOLD]
     if not close.size:
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.

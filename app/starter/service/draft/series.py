@@ -9,14 +9,14 @@ import numpy as np
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.guidance import Guidance
-from tondo.app.starter.service.draft.key_names import names_an_entity
+from tondo.app.starter.service.draft.key_names import is_entity_name
 from tondo.app.starter.service.draft.measures import count_groups, group_codes, key_codes, take
 from tondo.app.starter.service.draft.tables import Table
 
 _MIN_UNIQUE = 0.95
 """The fraction of rows that must have a unique combination of series and time."""
-_SAMPLE, _CANDIDATES, _MAX_KEYS = 30_000, 10, 4
-_TURNOVER = 3
+_SAMPLE_SIZE, _MAX_CANDIDATES, _MAX_KEYS = 30_000, 10, 4
+_MAX_TURNOVER = 3
 """The maximum ratio of all series to the series that are active at one time."""
 
 
@@ -34,7 +34,7 @@ def series_key(
     times = key_codes(table, [time])
     if count_groups(times) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
         return _named_key(table, [name for name in columns if name in ids])
-    fraction = _SAMPLE / table.rows
+    fraction = _SAMPLE_SIZE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
         fraction, 20 / times.max(initial=1)
     )
@@ -45,7 +45,7 @@ def series_key(
     names.sort(
         key=lambda n: (n not in ids, table.columns[n].dtype != "str", table.columns[n].distinct)
     )
-    names = names[:_CANDIDATES]
+    names = names[:_MAX_CANDIDATES]
     values = {name: take(table.columns[name], rows).values for name in names}
     stable: dict[tuple[str, ...], tuple[float, int]] = {}
     doubtful: dict[tuple[str, ...], int] = {}
@@ -59,7 +59,7 @@ def series_key(
             if uniqueness > _MIN_UNIQUE:
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
-                if is_named or count <= min(_TURNOVER * max_active, len(rows) / 2):
+                if is_named or count <= min(_MAX_TURNOVER * max_active, len(rows) / 2):
                     stable[key] = uniqueness, count
                 else:
                     doubtful[key] = count
@@ -97,7 +97,7 @@ def _named_key(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
     """Builds a series key from id columns, keeping an average of 10 or more rows per series."""
     key: list[str] = []
     for name in sorted(ids, key=lambda name: table.columns[name].distinct):
-        if names_an_entity(name) or name.endswith("id"):
+        if is_entity_name(name) or name.endswith("id"):
             count = count_groups(key_codes(table, [*key, name]))
             key += [name] if table.columns[name].distinct > 1 and count <= table.rows / 10 else []
     return tuple(key)

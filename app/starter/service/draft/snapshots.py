@@ -15,7 +15,7 @@ from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 _MIN_PERIODS = 3
-_CHANCE = 40
+_NOISE_MARGIN = 40
 """The noise margin for explained variance, before division by the row count."""
 
 
@@ -62,4 +62,4 @@ def changes_with_outcome(
 
     baseline = score(np.zeros(len(values)))
     others: Sequence[float] = [score(series) - baseline for series in (following, values)]
-    return score(last) - baseline > max(2 * others[0], others[1]) + _CHANCE / len(rows)
+    return score(last) - baseline > max(2 * others[0], others[1]) + _NOISE_MARGIN / len(rows)

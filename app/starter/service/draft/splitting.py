@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.starter.service.draft.ids import is_category
-from tondo.app.starter.service.draft.key_names import names_a_person
+from tondo.app.starter.service.draft.key_names import is_person_name
 from tondo.app.starter.service.draft.measures import (
     correlation,
     count_groups,
@@ -26,13 +26,13 @@ from tondo.features.offline.splits import select_split
 from tondo.training.package.arrays import Floats
 from tondo.training.splits import RandomSplit
 
-_SAMPLE = 50_000
+_SAMPLE_SIZE = 50_000
 _MIN_GROUPS, _MIN_PEOPLE = 20, 6
 _MIN_REPEATS, _FEW_GROUPS = 10, 60
 _SAME, _ALIKE = 0.9, 0.1
 """Within-group agreement thresholds for near-identical and for correlated rows."""
-_MEASUREMENTS, _MAX_LEVELS = 8, 100
-_LARGEST_GROUP = 0.2
+_MAX_MEASUREMENTS, _MAX_LEVELS = 8, 100
+_MAX_GROUP_FRACTION = 0.2
 """A value in more than this fraction of rows is a default or a cap, not a subject."""
 _MAX_COLUMNS, _MIN_UNIQUE, _MIN_FILLED = 6, 0.95, 0.98
 """Limits for a row key: its column count, its fraction of unique rows, and each column's
@@ -65,14 +65,14 @@ def find_subject(
     """
     outcomes = replace(outcome, column=_head(outcome.column)).numbers()
     if key:
-        codes = key_codes(table, key)[:_SAMPLE]
+        codes = key_codes(table, key)[:_SAMPLE_SIZE]
         return Subject(tuple(key), has_one_outcome(group_agreement(codes, outcomes), outcome))
     heads = [_head(table.columns[name]) for name in columns]
     varied = [c for c in heads if c.dtype in ("int", "float") and c.name not in ids]
-    varied = [c for c in varied if c.distinct >= _MIN_GROUPS][: _MEASUREMENTS + 1]
+    varied = [c for c in varied if c.distinct >= _MIN_GROUPS][: _MAX_MEASUREMENTS + 1]
     measurements = {column.name: numbers(column) for column in varied}
     ranks = {}
-    for column in _groupings(heads):
+    for column in _group_candidates(heads):
         codes = group_codes(
             [_head(table.columns[n]).values for n in ids.get(column.name, [column.name])]
         )
@@ -90,7 +90,7 @@ def find_subject(
             is_subject = is_person or same_label or is_alike
         else:
             signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
-            is_balanced = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
+            is_balanced = np.bincount(codes + 1)[1:].max() < _MAX_GROUP_FRACTION * len(codes)
             is_subject = is_balanced and any(is_arbitrary(column, values) for values in signals)
         if not is_subject:
             continue
@@ -104,17 +104,19 @@ def find_subject(
 
 def _may_be_people(column: Column) -> bool:
     """Checks whether a column's name suggests a person or is just ``id``."""
-    return names_a_person(column.name) or column.name == "id"
+    return is_person_name(column.name) or column.name == "id"
 
 
 def _head(column: Column) -> Column:
     """Returns a column's first rows. Random sampling would break up adjacent groups."""
     return (
-        column if len(column.values) <= _SAMPLE else replace(column, values=column.values[:_SAMPLE])
+        column
+        if len(column.values) <= _SAMPLE_SIZE
+        else replace(column, values=column.values[:_SAMPLE_SIZE])
     )
 
 
-def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
+def _group_candidates(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
         minimum = _MIN_PEOPLE if _may_be_people(column) else _MIN_GROUPS
         if column.is_key and minimum <= column.distinct <= column.known - _MIN_REPEATS:
@@ -141,7 +143,7 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
     """Returns a seed that keeps split sizes close to their targets, even with few groups."""
     if count_groups(key_codes(table, by)) > _FEW_GROUPS:
         return 0
-    rows = pa.table({name: table.columns[name].values[:_SAMPLE] for name in by})
+    rows = pa.table({name: table.columns[name].values[:_SAMPLE_SIZE] for name in by})
 
     def imbalance(seed: int) -> float:
         parts = RandomSplit(tuple(by), validate, test, seed).bounds()

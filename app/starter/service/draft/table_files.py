@@ -55,7 +55,7 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     for entry in candidates.values():
         files = list(map(data_file, _files_in(entry))) if entry.is_dir() else []
         _require_headers(files, format)
-        table = TableFiles(_name(_stem(entry)), entry, files or data_files([entry]))
+        table = TableFiles(_to_table_name(_stem(entry)), entry, files or data_files([entry]))
         series.setdefault(_series_name(entry), []).append(table)
     return [table for name, parts in series.items() for table in _merge_parts(name, parts, format)]
 
@@ -88,7 +88,7 @@ def _stem(path: Path) -> str:
     return (path.resolve().name if path.is_dir() else path.name).partition(".")[0]
 
 
-def _name(text: str) -> str:
+def _to_table_name(text: str) -> str:
     name = normalize_name(unicodedata.normalize("NFC", text))
     return name if name[:1].isalpha() else f"table_{name}"
 
@@ -104,7 +104,7 @@ def _series_name(path: Path) -> str:
         for word, after in zip(words, [*words[1:], ""], strict=False)
         if not (word.isdigit() or is_month(word) or (word in _PERIODS and after.isdigit()))
     ]
-    return _name("_".join(name_words) or path.absolute().parent.name)
+    return _to_table_name("_".join(name_words) or path.absolute().parent.name)
 
 
 def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[TableFiles]:

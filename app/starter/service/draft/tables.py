@@ -14,18 +14,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.column_names import may_name
-from tondo.app.starter.service.draft.column_types import IsNamed, table_types
+from tondo.app.starter.service.draft.column_names import may_refer_to_column
+from tondo.app.starter.service.draft.column_types import IsNamed, infer_table_types
 from tondo.app.starter.service.draft.damaged_cells import (
     SCIENTIFIC,
     damaged_code_notes,
-    first_cell,
+    describe_first_match,
     fractional_id_notes,
     huge_number_notes,
 )
 from tondo.app.starter.service.draft.file_differences import (
-    require_one_decimal_sign,
     require_one_encoding,
+    require_same_decimal_separator,
     spelling_notes,
 )
 from tondo.app.starter.service.draft.findings import NO_VALUES, Finding
@@ -210,7 +210,8 @@ def read_tables(
 
 def _column_matcher(group: TableFiles, *spellings: str) -> IsNamed:
     return lambda raw: any(
-        may_name(spelling, group.name, group.path, raw.name, raw.header) for spelling in spellings
+        may_refer_to_column(spelling, group.name, group.path, raw.name, raw.header)
+        for spelling in spellings
     )
 
 
@@ -223,9 +224,9 @@ def _read(
     raw_cols = raw_columns(files, format)
     for raw in raw_cols:
         raw.is_code = is_code(raw)
-        require_one_decimal_sign(raw)
+        require_same_decimal_separator(raw)
     require_one_encoding(raw_cols, format.encoding)
-    inferred = table_types(raw_cols, format, is_time, is_outcome)
+    inferred = infer_table_types(raw_cols, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
     times = [name for name, finding in findings.items() if finding.dtype == "time"]
     reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
@@ -237,7 +238,7 @@ def _read(
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
         notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
-        if findings[raw.name].dtype == "float" and (cell := first_cell(raw, SCIENTIFIC)):
+        if findings[raw.name].dtype == "float" and (cell := describe_first_match(raw, SCIENTIFIC)):
             scientific[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (lacking := _files_without(raw, files)):

@@ -10,9 +10,9 @@ from tondo.app.starter.service.draft.guidance import FILE, ColumnName, Guidance
 from tondo.app.starter.service.draft.id_scopes import IdScopes
 from tondo.app.starter.service.draft.ids import as_key, is_named_id
 from tondo.app.starter.service.draft.key_names import (
+    is_entity_name,
     is_own_key,
-    names_a_person,
-    names_an_entity,
+    is_person_name,
     stem,
 )
 from tondo.app.starter.service.draft.links import Link, Links
@@ -54,7 +54,7 @@ class Tenants:
         ids = [n for n, c in main.columns.items() if n in guidance.key or is_named_id(as_key(c))]
         keys = {*links.columns(), *guidance.within, *guidance.ids, *((main.name, n) for n in ids)}
         for columns in sorted({links.same_keys(key) for key in keys - {predicted}}):
-            if self._decide(columns):
+            if self._resolve_tenant(columns):
                 self._settled.update(columns)
         self._drop_shortcuts()
 
@@ -67,11 +67,11 @@ class Tenants:
             columns = self._links.same_keys(key)
             settled.update(columns)
             if text := next(
-                filter(None, map(self._assumption, dict.fromkeys([key, *columns]))), ""
+                filter(None, map(self._assumption_note, dict.fromkeys([key, *columns]))), ""
             ):
                 yield text
 
-    def _assumption(self, key: ColumnName) -> str:
+    def _assumption_note(self, key: ColumnName) -> str:
         table, name = self._tables[key[0]], key[1]
         if not self._column(key).is_key or self._column(key).is_unique:
             return ""
@@ -81,7 +81,7 @@ class Tenants:
             column.name: column
             for column in map(as_key, table.columns.values())
             if is_named_id(column) and column.distinct <= table.rows / 2
-            if column.name != name and not names_a_person(column.name)
+            if column.name != name and not is_person_name(column.name)
             if (table.name, column.name) != self._predicted
         }
         possible = [
@@ -104,7 +104,7 @@ class Tenants:
             f"column, add {option}COLUMN."
         )
 
-    def _decide(self, columns: Sequence[ColumnName]) -> bool:
+    def _resolve_tenant(self, columns: Sequence[ColumnName]) -> bool:
         """Determines the tenant of a key's columns. Returns False if there is no evidence."""
         for key in columns:
             if (tenant := self._guidance.within.get(key)) is not None:
@@ -139,8 +139,8 @@ class Tenants:
     def _candidates(self, key: ColumnName, columns: Sequence[ColumnName]) -> Iterator[_Candidate]:
         table, name = self._tables[key[0]], key[1]
         is_main = table.name == self._predicted[0]
-        lasts = any(names_an_entity(each) for _, each in columns)
-        is_list = _is_table_key(key) or (names_a_person(name) and not is_main)
+        lasts = any(is_entity_name(each) for _, each in columns)
+        is_list = _is_table_key(key) or (is_person_name(name) and not is_main)
         for column in self._possible_tenants(key, lasts=lasts):
             tenant, is_id = column.name, is_named_id(column)
             scopes = IdScopes(table, name, group_codes([column.values]))
@@ -157,16 +157,16 @@ class Tenants:
                     yield _Candidate(key, tenant, reason, is_common or is_alone)
             elif attributes := scopes.attributes(over_time=lasts):
                 reason = f"In {table.name}, both columns are needed to determine {attributes[0]}"
-                is_strong = names_an_entity(tenant) or len(attributes) > 1
+                is_strong = is_entity_name(tenant) or len(attributes) > 1
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
-                    is_strong = scopes.counts_events
+                    is_strong = scopes.increases_over_time
                 yield _Candidate(
                     key, tenant, reason, is_strong and bool(event_time(table) or is_id)
                 )
             elif is_common and not is_main and (levels := scopes.levels()):
                 reason = f"In {table.name}, {levels[0]} is consistent only when both columns match"
                 # The same item may well have an unrelated stock in each store.
-                is_strong = names_a_person(name) or not is_id
+                is_strong = is_person_name(name) or not is_id
                 is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
                 yield _Candidate(key, tenant, reason, is_strong and is_everywhere)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
@@ -182,7 +182,7 @@ class Tenants:
             if column.is_key and column.name not in (key[1], self._predicted[1])
             if (table.name, column.name) not in self._guidance.unlinked
             if not (
-                names_a_person(column.name)
+                is_person_name(column.name)
                 and not _is_table_key(key)
                 and column.distinct > size / 2
             )

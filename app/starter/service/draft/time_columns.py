@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.damaged_cells import first_cell
+from tondo.app.starter.service.draft.damaged_cells import describe_first_match
 from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
@@ -19,7 +19,7 @@ from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column, Unclear
 from tondo.features.reading.format import ORDERS, SERIAL, UNITS
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.stamps import are_stamps
+from tondo.features.reading.stamps import compact_time_mask
 from tondo.training.package.arrays import Floats
 
 _PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
@@ -109,7 +109,7 @@ def readings(
         sorted(_fitting_orders(column, values)) if values.share(_AMBIGUOUS_DATE) >= MOSTLY else ()
     ):
         ordered = replace(column, format=replace(column.format, dates=order))
-        times[order] = _micros(ordered, values.without(_parse_errors(ordered, values)[0]))
+        times[order] = _parse_micros(ordered, values.without(_parse_errors(ordered, values)[0]))
     is_same = len(times) > 1 and len({each.tobytes() for each in times.values()}) == 1
     return {} if is_same else times
 
@@ -122,7 +122,7 @@ def _fitting_orders(column: Column, values: Values) -> set[str]:
         errors, are_few = _parse_errors(ordered, values)
         if are_few:
             mistakes[order] = len(errors)
-            spans[order] = np.ptp(_micros(ordered, values.without(errors)))
+            spans[order] = np.ptp(_parse_micros(ordered, values.without(errors)))
     # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
     others = [span for order, span in spans.items() if order != "year-first"]
     if others and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(others):
@@ -131,10 +131,10 @@ def _fitting_orders(column: Column, values: Values) -> set[str]:
 
 
 def _parse_errors(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
-    return values.mistakes(lambda texts: cast_column(column, texts, "time"))
+    return values.find_invalid(lambda texts: cast_column(column, texts, "time"))
 
 
-def _micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+def _parse_micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
     return np.asarray(cast_column(column, texts, "time").cast(pa.int64()))
 
 
@@ -153,7 +153,7 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
     text = next(iter(errors))
     problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
     hint = "Format timestamps as 2025-01-31 or 2025-01-31T10:00:00+01:00."
-    day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
+    day_first, month_first = (describe_first_match(raw, pattern) for pattern in _PROVEN_ORDERS)
     if day_first and month_first:
         problem = f"the dates mix day-first and month-first order: {day_first}, but {month_first}"
     elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
@@ -169,7 +169,7 @@ def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]
     """Returns extreme timestamps whose year is probably a typo, such as 2062 for 2026."""
     if len(texts) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
-    times = _micros(column, texts)
+    times = _parse_micros(column, texts)
     order = np.argsort(times)
     reach = max(_OUTLIER_FACTOR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
     ends = [
@@ -177,7 +177,7 @@ def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]
     ]
     far = [texts[int(end)].as_py() for end in ends]
     # 9999-12-31 and 2999-12-31 mean "until further notice".
-    return [text for text in far if values.rows_with([text]) == 1 and "999" not in text]
+    return [text for text in far if values.count_rows_with([text]) == 1 and "999" not in text]
 
 
 def numbers_as_times(
@@ -206,7 +206,7 @@ def numbers_as_times(
     if is_required and column.format.unit:
         return Finding("time")
     is_compact_date = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
-    stamps = are_stamps(numbers)
+    stamps = compact_time_mask(numbers)
     has_stamps = not column.format.unit and stamps.true_count == len(values)
     is_compact_date = is_compact_date or has_stamps
     first, last = _RECENT_SECONDS
@@ -217,7 +217,7 @@ def numbers_as_times(
     if high < 1e8 and not (is_compact_date or column.format.unit or column.format.dates == SERIAL):
         return None
     try:
-        times = _micros(column, numbers.filter(pc.equal(numbers, numbers)))
+        times = _parse_micros(column, numbers.filter(pc.equal(numbers, numbers)))
     except BadColumn as error:
         if not (has_stamps and isinstance(error, Unclear)):
             return None
@@ -258,7 +258,7 @@ def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
         texts = distinct.cast(pa.string())
         days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
         is_odd = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
-    if (stamps := are_stamps(distinct)).true_count:
+    if (stamps := compact_time_mask(distinct)).true_count:
         is_odd = pc.invert(stamps)
     return distinct.filter(is_odd)
 

@@ -8,7 +8,11 @@ from dataclasses import dataclass
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.clock_times import with_named_time_of_day, with_time_of_day
-from tondo.app.starter.service.draft.column_names import find_column, find_table, may_name
+from tondo.app.starter.service.draft.column_names import (
+    find_column,
+    find_table,
+    may_refer_to_column,
+)
 from tondo.app.starter.service.draft.composed_times import (
     with_linked_time,
     with_main_time,
@@ -161,4 +165,6 @@ def _time_column(
 
 
 def _has_column(table: Table, spelling: str) -> bool:
-    return any(may_name(spelling, table.name, table.path, *n) for n in table.headers.items())
+    return any(
+        may_refer_to_column(spelling, table.name, table.path, *n) for n in table.headers.items()
+    )

@@ -39,7 +39,7 @@ COMBINATIONS = (
     ("year",),
 )
 """The combinations of units that form a timestamp, most precise first."""
-_NEARLY_ALL = 0.98
+_MIN_VALID_FRACTION = 0.98
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +115,7 @@ def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
         } | {"year": year}
         for units in (units for units in COMBINATIONS if set(units) <= set(columns)):
             parts = parts_of(table, {each: columns[each] for each in units}, topic)
-            if parts.values.known >= _NEARLY_ALL * table.rows:
+            if parts.values.known >= _MIN_VALID_FRACTION * table.rows:
                 yield parts
                 break
 

@@ -24,11 +24,11 @@ _MIN_ROWS, _ROUNDING = 5, 0.001
 def total_notes(table: Table) -> Iterator[str]:
     """Yields a note for each column whose values appear to mark total rows."""
     for column in table.columns.values():
-        if column.is_key and (note := _note(table, column)):
+        if column.is_key and (note := _total_note(table, column)):
             yield note
 
 
-def _note(table: Table, column: Column) -> str:
+def _total_note(table: Table, column: Column) -> str:
     patterns = (_TOTAL, _MAY_BE_TOTAL) if column.dtype == "str" else ()
     labeled = [pc.match_substring_regex(column.values, each).fill_null(False) for each in patterns]
     for is_marked in (*labeled, column.values.is_null()):

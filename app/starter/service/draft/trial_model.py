@@ -12,7 +12,7 @@ _PARAMETERS = {"eta": 0.3, "max_depth": 7, "min_child_weight": 2, "nthread": 1, 
 _ROUNDS = 25
 _MIN_ROWS, _MAX_ROWS, _MAX_CLASSES = 60, 3_000, 3
 _MAX_LISTED = 4
-_NOTICEABLE, _STANDARD_ERRORS = 0.01, 3
+_MIN_IMPORTANCE, _STANDARD_ERRORS = 0.01, 3
 _NEARLY_PERFECT = 0.98
 
 
@@ -43,7 +43,7 @@ class TrialModel:
         self._can_fit = bool(columns and spread and len(targets) >= _MIN_ROWS)
         self._targets = (targets - targets.mean(axis=0)) / (spread or 1)
 
-    def strongest(self) -> list[str]:
+    def top_features(self) -> list[str]:
         """Returns the top columns by permutation importance."""
         if not self._can_fit:
             return []
@@ -54,14 +54,16 @@ class TrialModel:
             shuffled = features.copy()
             shuffled[:, index] = np.roll(features[:, index], 1)  # the rows are in random order
             loss = errors(shuffled) - baseline
-            if loss.mean() > max(_NOTICEABLE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))):
+            if loss.mean() > max(
+                _MIN_IMPORTANCE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))
+            ):
                 losses[name] = float(loss.mean())
         ranked = sorted(losses, key=lambda name: -losses[name])[:_MAX_LISTED]
         return [name for name in ranked if losses[name] > 0.05 * losses[ranked[0]]]
 
     def determining(self) -> list[str]:
         """Returns the top features if they predict the label almost perfectly, or else []."""
-        if not (names := self.strongest()):
+        if not (names := self.top_features()):
             return []
         features, errors = self._fit(names)
         squares = errors(features)

@@ -25,9 +25,9 @@ def unread_file_notes(paths: Iterable[Path], read: Iterable[Path]) -> Iterator[s
     names: dict[str, list[str]] = {}
     for root in dict.fromkeys(Path(os.path.abspath(path)) for path in paths):
         for path in _unread_paths(root, used):
-            names.setdefault(_reason(path), []).append(str(path.relative_to(root)))
+            names.setdefault(_skip_reason(path), []).append(str(path.relative_to(root)))
     for reason, group in names.items():
-        yield f"Not read: {_first_names(group)}: {reason}."
+        yield f"Not read: {_format_names(group)}: {reason}."
 
 
 def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
@@ -35,7 +35,7 @@ def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
         yield from _unread_paths(path, used) if path in used else [path]
 
 
-def _reason(path: Path) -> str:
+def _skip_reason(path: Path) -> str:
     if path.name.startswith((".", "_", "~$")):
         return "names that start with ., _ or ~$ are skipped. If that is data, rename it"
     if path.is_symlink():
@@ -53,12 +53,12 @@ def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str
         for part in _unread_parts(open_file(file, format, {})):
             names_by_part.setdefault(part, []).append(file.name)
     for (what, reason), names in names_by_part.items():
-        yield f"Not read: {what} of {_first_names(names)}: {reason}."
+        yield f"Not read: {what} of {_format_names(names)}: {reason}."
 
 
 def _unread_parts(reader: FileReader) -> Iterator[tuple[str, str]]:
     if numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
-        what = f"column{'s' if numbers[1:] else ''} {_first_names(numbers)}"
+        what = f"column{'s' if numbers[1:] else ''} {_format_names(numbers)}"
         yield what, "no name in the header. If that is data, add a name"
     if any(map(is_index, reader.names)):
         yield "the pandas index", "it has no name. If it is data, save it with reset_index()"
@@ -76,7 +76,7 @@ def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
             yield f"{error.what}. Only {format.sheet} is read: to add another, save it as a file."
 
 
-def _first_names(names: Sequence[str]) -> str:
+def _format_names(names: Sequence[str]) -> str:
     """Joins names with commas, truncating a long list with "and N more"."""
     more = len(names) - _MAX_NAMES
     return ", ".join(names[:_MAX_NAMES]) + (f" and {more:,} more" if more > 0 else "")

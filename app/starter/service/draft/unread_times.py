@@ -47,7 +47,7 @@ _PERIOD = (
 )
 """Fiscal years, seasons and terms, such as FY26, Q3 FY26, 2025/26 and Fall 2025."""
 _MIN_TIMES = 10
-_SAMPLE = 1_000
+_SAMPLE_SIZE = 1_000
 _MIN_MONTHS = 3
 
 
@@ -79,7 +79,7 @@ def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = Fals
     is_number = pa.types.is_integer(values.type) or pa.types.is_floating(values.type)
     if not (is_text or (is_named and is_number)):
         return False
-    texts = values.drop_null()[:_SAMPLE].cast(pa.string())
+    texts = values.drop_null()[:_SAMPLE_SIZE].cast(pa.string())
     # Numbers lose their leading zeros. Five digits alone are more likely a spreadsheet's days.
     if (pc.max(pc.utf8_length(texts)).as_py() or 0) > 5:
         texts = pc.replace_substring_regex(texts, r"^(\d{5}|\d{7})$", r"0\1")
@@ -96,7 +96,7 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     values = raw.texts() if raw.parts else raw.typed[0]
     if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
         return None
-    texts = values.drop_null().unique()[:_SAMPLE].cast(pa.string())
+    texts = values.drop_null().unique()[:_SAMPLE_SIZE].cast(pa.string())
     if pc.all(pc.match_substring_regex(texts, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
         return None  # years and times of day are combined with other columns later
     is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
@@ -137,7 +137,7 @@ def read_short_times(
     mistakes, times = {}, {}
     for dates in (*ORDERS, MONTHS):
         trial = replace(column, format=replace(column.format, dates=dates))
-        errors, are_few = values.mistakes(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
+        errors, are_few = values.find_invalid(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
         if are_few and not (errors and raw.typed):
             mistakes[dates] = [*errors]
             times[dates] = cast_column(trial, values.without(errors), "time")

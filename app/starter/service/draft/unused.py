@@ -36,7 +36,7 @@ def unused_tables(
         elif holder in routes.unused:
             reasons[name] = f"it is reached through {holder}, which is not used"
         if name in reasons and routes.previous.get(name, main) != main:
-            reasons[name] += _direct_link(name, main, links)
+            reasons[name] += _direct_link_hint(name, main, links)
     read = [far for near, far, _ in routes.further if near not in reasons]
     for name in read:
         reasons.pop(name, None)
@@ -44,7 +44,7 @@ def unused_tables(
     return reasons
 
 
-def _direct_link(name: str, main: str, links: Links) -> str:
+def _direct_link_hint(name: str, main: str, links: Links) -> str:
     """Returns a hint if ``main`` may link directly to a distant table, or ""."""
     for link, reason in links.mismatched.items():
         if link.tables == {name, main}:

@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
 _WINDOWS = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
-_LONGEST_WINDOW = 50 * 365 * DAY
+_MAX_WINDOW = 50 * 365 * DAY
 """Caps the window size, which placeholders like 9999-12-31 would make invalid."""
 
 
@@ -54,7 +54,7 @@ class Facts:
     categories: Sequence[str] = ()
 
 
-def usual_window(times: Column, entities: int) -> int:
+def default_window(times: Column, entities: int) -> int:
     """Returns the shortest window with a few events per entity, up to 1/6 of the time span."""
     usual = 5 * _span(times) * entities // max(1, len(times.times))
     fitting = fitting_windows(times)
@@ -69,7 +69,7 @@ def fitting_windows(times: Column) -> list[int]:
     windows = [window for window in _WINDOWS if window <= max(HOUR, _span(times) // 6)]
     gaps = np.diff(np.unique(times.times))
     if len(gaps) and gaps.min() >= max(DAY, windows[0]):
-        return [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _LONGEST_WINDOW)]
+        return [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _MAX_WINDOW)]
     return windows
 
 

@@ -24,11 +24,11 @@ def files(project: str, choices: Choices, question: str) -> dict[str, str]:
         f"models/{name}/model.py": model_file(choices, family, name, question),
         "deployment.yaml": _DEPLOYMENT.format(name=name, family=family),
         "project.yaml": _PROJECT.format(project=project, question=json.dumps(question)),
-        "test_definitions.py": _test(choices, definitions, name),
+        "test_definitions.py": _generate_test(choices, definitions, name),
     }
 
 
-def _test(choices: Choices, definitions: DefinitionsFile, name: str) -> str:
+def _generate_test(choices: Choices, definitions: DefinitionsFile, name: str) -> str:
     """Generates a test for the first history view, or else for the request features."""
     for history in choices.histories:
         keys = {n: history.table.columns[n].values.drop_null()[0].as_py() for n in history.keys}

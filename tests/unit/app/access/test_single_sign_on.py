@@ -333,7 +333,7 @@ def test_groups_left_out_of_a_token_are_reported(
         monkeypatch.setenv(f"TONDO_SIGN_ON_{name}", value)
     callers = Callers(open_platform())
     assert not callers.by_sign_on(f"Bearer {provider.token()}").roles
-    with pytest.raises(Unauthorized, match="for ann.* omits their groups"):
+    with pytest.raises(Unauthorized, match=r"for ann.* omits their groups"):
         callers.by_sign_on(f"Bearer {provider.token(**overage)}")
     assert callers.by_sign_on(f"Bearer {provider.token(email=operator, **overage)}").roles
     assert f"for {operator} omits their groups" in caplog.text

@@ -17,7 +17,7 @@ from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
-from tondo.app.automation.service.chores import Chores, Monitors
+from tondo.app.automation.service.chores import Chores, MonitorScheduler
 from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
@@ -28,10 +28,10 @@ from tondo.app.check_failures import Unknown
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.monitoring.service.regular_checks import RegularChecks
+from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import save_check
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.app.slo.service.ledger import SloLedger
@@ -255,7 +255,7 @@ def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
 
 def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench) -> None:
     """The pause between attempts grows."""
-    starts, outcome = list[int](), Outcome("the store is away", transient=True)
+    starts, outcome = list[int](), JobOutcome("the store is away", transient=True)
     jobs = SimpleNamespace(
         start=lambda view: starts.append(minute) is None, outcome=lambda view: outcome
     )
@@ -265,7 +265,7 @@ def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench)
         schedules()
         assert bench.tick(MINUTE).keys() == ({"materialization"} if minute > 1 else set())
     assert starts == [1, 3, 6, 11]
-    outcome = Outcome()
+    outcome = JobOutcome()
     schedules()
     assert bench.tick() == {}
 
@@ -276,13 +276,15 @@ def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
     def fail() -> None:
         raise Unavailable("the dashboard does not answer")
 
-    chores = Chores(bench.clock, {"MaintainLake": (DAY, fail)}, bench.alerting.note_chore)
+    chores = Chores(bench.clock, {"MaintainLake": (DAY, fail)}, bench.alerting.record_task_outcome)
     for wait in (DAY, MINUTE, 2 * MINUTE):
         assert bench.tick(wait) == {}
         chores()
     assert "MaintainLake failed: the dashboard does not answer" in bench.tick()["check"].text
     bench.restart()
-    chores = Chores(bench.clock, {"MaintainLake": (DAY, lambda: None)}, bench.alerting.note_chore)
+    chores = Chores(
+        bench.clock, {"MaintainLake": (DAY, lambda: None)}, bench.alerting.record_task_outcome
+    )
     assert bench.tick(DAY).keys() == {"check"}
     chores()
     assert bench.tick() == {}
@@ -290,7 +292,7 @@ def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
 
 def test_a_control_loop_that_keeps_failing_alerts(steady: AlertBench, monkeypatch: Any) -> None:
     """The statuses of deployments are then out of date, however good they look."""
-    steady.plane.report = lambda error: steady.alerting.note_chore("Reconcile", error)
+    steady.plane.report = lambda error: steady.alerting.record_task_outcome("Reconcile", error)
     with monkeypatch.context() as broken:
         broken.setattr(steady.world, "actors", lambda: 1 / 0)
         for _ in range(3):
@@ -304,7 +306,7 @@ def test_a_control_loop_that_keeps_failing_alerts(steady: AlertBench, monkeypatc
 def test_a_monitor_whose_job_dies_is_retried_and_alerts(bench: AlertBench) -> None:
     """Its missing result must not look like an absence of drift."""
     bench.put("Monitor", "watch", family=FAMILY)
-    monitors = Monitors(bench.catalog, bench.clock, lambda names: True)
+    monitors = MonitorScheduler(bench.catalog, bench.clock, lambda names: True)
     bench.clock.moment += DAY
     starts = [minute for minute in range(20) if (monitors(), bench.tick(MINUTE))[0]]
     assert starts == [0, 5, 15]
@@ -364,7 +366,7 @@ def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied
     SloLedger(platform.home.levels).add({"a": {FAMILY: (100, 0, 0)}}, clock.now())
     with platform.catalog_writer("test") as catalog:
         for minute in range(10):
-            RegularChecks(platform, catalog, lambda _, at=minute: starts.append(at) is None)()
+            PeriodicChecks(platform, catalog, lambda _, at=minute: starts.append(at) is None)()
             clock.advance(MINUTE)
     assert starts == [0, 2, 6]
     assert [each.why for each in skew_alerts(platform)] == [

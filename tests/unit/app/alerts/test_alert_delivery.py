@@ -20,7 +20,7 @@ from tests.support.app.installation import assert_eventually
 from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertStore, Silence
-from tondo.app.alerts.service.delivery import Delivery, delivery_states, send_test
+from tondo.app.alerts.service.delivery import AlertDispatcher, delivery_states, send_test_alert
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -57,7 +57,7 @@ class OnCall:
         self.file.write_text("\n".join(lines).replace("URL", self.url))
 
     def restart(self):
-        self.delivery = Delivery(self.platform)
+        self.delivery = AlertDispatcher(self.platform)
 
     def step(self, *alerts, after=20 * SECOND):
         self.clock.advance(after)
@@ -180,7 +180,7 @@ def test_a_bad_line_is_reported_and_the_others_still_work(on_call, line, error):
     assert f"line 2 {error}" in state
     assert "secret" not in state.partition("line 2")[2]
     with pytest.raises(SettingsError, match=f"line 2 {error}"):
-        send_test(on_call.platform.clock, on_call.platform.settings)
+        send_test_alert(on_call.platform.clock, on_call.platform.settings)
 
 
 def test_an_alert_that_ends_before_it_is_queued_is_opened_first(on_call):
@@ -319,7 +319,7 @@ def test_a_refused_recipient_does_not_keep_the_end_from_the_others(on_call, refu
     with mail_server(mails) as port:
         on_call.list_receivers(f"mail+smtp://127.0.0.1:{port}?{PEOPLE}&to={refused}@example.com")
         with pytest.raises(Unavailable, match=f"refused {refused}@"):
-            send_test(on_call.platform.clock, on_call.platform.settings)
+            send_test_alert(on_call.platform.clock, on_call.platform.settings)
         assert ["Ended:" in mail["Subject"] for mail in mails] == [False, True]
         on_call.step(DRIFT)
         for _ in range(8):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.app.alert_bench import AlertBench
 from tests.support.app.control_bench import FAMILY
-from tondo.app.alerts.policy.findings import NOT_YET, Alert, Finding
+from tondo.app.alerts.policy.findings import NO_RESULT_YET, Alert, Finding
 from tondo.app.alerts.policy.outages import ComponentProblems
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
@@ -155,4 +155,10 @@ def test_a_check_that_hangs_times_out_and_is_retried() -> None:
         refresh(check, wait=wait)
         results.append(check.result)
     release.set()
-    assert results == [Unknown(why=NOT_YET), 1, 1, Unknown(why="it did not finish within 1min"), 3]
+    assert results == [
+        Unknown(why=NO_RESULT_YET),
+        1,
+        1,
+        Unknown(why="it did not finish within 1min"),
+        3,
+    ]

@@ -17,7 +17,7 @@ from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alerting import Alerting, list_alerts
 from tondo.app.alerts.service.book import AlertStore, Silence
 from tondo.app.alerts.service.channels import SIGNATURE
-from tondo.app.alerts.service.receivers import receivers_of, try_send
+from tondo.app.alerts.service.receivers import load_valid_receivers, try_send
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.errors import SettingsError
@@ -199,7 +199,7 @@ def _sent(tmp_path: Path, address: str) -> str:
     """Sends an alert and its end to an address of the list; returns what went wrong."""
     (tmp_path / "receivers").write_text(f"# on call\n\n{address} # since May\n")
     settings = load_settings(environ={"TONDO_ALERTS_RECEIVERS_FILE": str(tmp_path / "receivers")})
-    (receiver,) = receivers_of(settings.alerts)
+    (receiver,) = load_valid_receivers(settings.alerts)
     return try_send(receiver, ALERT) + try_send(receiver, {**ALERT, "ended": ENDED})
 
 

@@ -11,17 +11,17 @@ import pytest
 
 from tests.support.loopback import answering
 from tests.support.ports import free_port
-from tondo.app.alerts.policy.findings import NOT_YET, Alert
+from tondo.app.alerts.policy.findings import NO_RESULT_YET, Alert
 from tondo.app.alerts.policy.outages import (
     KINDS,
     ComponentProblems,
     component_findings,
     stream_findings,
-    streams_in,
+    streaming_sources,
 )
 from tondo.app.alerts.service import outages as module
 from tondo.app.alerts.service.book import AlertStore
-from tondo.app.alerts.service.outages import Outages
+from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.check_failures import Unknown
@@ -36,7 +36,7 @@ SOURCE = Source(
     "flights_landed", table="lake.landed", stream="landings", event_time="at", available_at="known",
     schema={"k": str, "at": "time", "known": "time"},
 )  # fmt: skip
-SOURCES = streams_in([resource_from_definition(SOURCE)])
+SOURCES = streaming_sources([resource_from_definition(SOURCE)])
 STREAM = {"landings": "tondo:stream:landings:0: is not responding"}
 
 
@@ -96,7 +96,7 @@ def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
 
 def test_a_disk_that_is_nearly_full_is_told(tmp_path: Path, monkeypatch: Any) -> None:
     """While there is still room to mend it."""
-    outages = Outages(
+    outages = OutageDetector(
         SimpleNamespace(home=SimpleNamespace(root=tmp_path), clock=ManualClock(0)), None
     )
     for free, found in ((MIN_FREE_BYTES, ""), (MIN_FREE_BYTES - 1, "less than 2 GiB are free in ")):
@@ -109,14 +109,14 @@ def test_a_front_door_that_has_closed_is_an_outage() -> None:
     """One that has not opened yet is unknown while the platform may still be starting."""
     place = SimpleNamespace(http=f"http://127.0.0.1:{free_port()}", started_at=1.0)
     platform = SimpleNamespace(cluster=lambda: place, clock=ManualClock(2 * SECOND))
-    outages = Outages(platform, None)
-    assert outages._check_proxy() == Unknown(why=NOT_YET)
+    outages = OutageDetector(platform, None)
+    assert outages._check_proxy() == Unknown(why=NO_RESULT_YET)
     with answering(lambda *about: (200, b"ok")) as url:
         place.http = url
         assert outages._check_proxy() == ""
     assert outages._check_proxy().startswith(f"{url} is not responding: ")
     platform.clock.advance(5 * MINUTE)
-    assert "is not responding" in Outages(platform, None)._check_proxy(), "after a restart"
+    assert "is not responding" in OutageDetector(platform, None)._check_proxy(), "after a restart"
     place.http = ""
     assert outages._check_proxy() == ""
 
@@ -131,11 +131,11 @@ def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkey
     monkeypatch.setattr(module, "running_workers", lambda: running)
     monkeypatch.setattr(module, "worker_health", lambda names: health)
     monkeypatch.setattr(module, "unhealthy", lambda: 1 / 0)
-    outages, unknown = Outages(platform, None), {"landings": Unknown(why=NOT_YET)}
+    outages, unknown = OutageDetector(platform, None), {"landings": Unknown(why=NO_RESULT_YET)}
 
     def after(seconds: int) -> Any:
         clock.advance(seconds * SECOND)
-        return outages._streams()
+        return outages._check_streams()
 
     assert (after(0), after(59), after(2)) == (unknown, unknown, STREAM)
     health[worker] = {"failing": ""}

@@ -9,11 +9,11 @@ import pytest
 
 from tests.support.training.learnable_flights import flights_library
 from tondo.app.api.console.charts import TimeAxis, merge_lines, slo_charts, time_chart
-from tondo.app.api.console.deployment_charts import median_of
+from tondo.app.api.console.deployment_charts import histogram_median
 from tondo.app.api.console.drift_table import drift_table
 from tondo.app.api.console.lineage_picture import layout_lineage
 from tondo.app.api.recent_metrics import RETENTION, STEP, MetricLine, RecentMetrics, quantile
-from tondo.app.discovery.service.graph import graph_of
+from tondo.app.discovery.service.graph import build_lineage_graph
 from tondo.app.discovery.service.search import index_library
 from tondo.app.errors import NotFound
 from tondo.app.slo.policy.service_levels import Counts
@@ -68,7 +68,7 @@ def test_the_first_counts_after_an_idle_time_are_charted(gap: int) -> None:
 )
 def test_the_median_score_lies_within_the_known_edges(counts: Any, median: float) -> None:
     """Beyond them, nothing better is known."""
-    assert median_of(Bins((0.2, 0.8), (1, 1, 1)), counts) == pytest.approx(median)
+    assert histogram_median(Bins((0.2, 0.8), (1, 1, 1)), counts) == pytest.approx(median)
 
 
 def test_histograms_become_quantiles_and_gauges_keep_the_worst() -> None:
@@ -132,7 +132,7 @@ def test_levels_are_shares_of_all_requests() -> None:
 def test_lineage_goes_from_columns_to_services() -> None:
     """Whoever reads a whole view reads its features; what may not be seen is only counted."""
     with index_library(flights_library()) as known:
-        found = graph_of(known.index, "column/landings.arr_delay", lambda _: True)
+        found = build_lineage_graph(known.index, "column/landings.arr_delay", lambda _: True)
         depths = {each["thing"]: each["depth"] for each in found["things"]}
         links = {(each["from"], each["to"]) for each in found["links"]}
         assert ("column/landings.arr_delay", "feature/carrier_delay:mean_3h") in links
@@ -142,11 +142,13 @@ def test_lineage_goes_from_columns_to_services() -> None:
         picture = layout_lineage(found)
         assert {box.thing for box in picture.boxes} == set(depths)
         assert len(picture.lines) == len(links)
-        hidden = graph_of(known.index, found["of"], lambda each: not each.startswith("service"))
+        hidden = build_lineage_graph(
+            known.index, found["of"], lambda each: not each.startswith("service")
+        )
         assert hidden["hidden"] == sum(each["kind"] == "service" for each in found["things"])
         for thing, is_seen in (("column/landings.nothing", True), (found["of"], False)):
             with pytest.raises(NotFound):
-                graph_of(known.index, thing, lambda _, seen=is_seen: seen)
+                build_lineage_graph(known.index, thing, lambda _, seen=is_seen: seen)
 
 
 def drifted(column: str, psi: float, segment: str = "") -> dict[str, Any]:

@@ -68,7 +68,7 @@ def test_a_team_ingests_a_partitioned_folder(folder: Path, shop: Path, tondo: To
 def test_a_file_stays_inside_its_folder(tmp_path: Path, path: str) -> None:
     """And a folder is only for its sender, and only where rows are expected."""
     desk = OperationStore(tmp_path / "work")
-    id = desk.receive_folder("me", "a")
+    id = desk.start_folder_upload("me", "a")
     desk.extend_folder("me", id, "a/x.csv", 0, b"1")
     with pytest.raises(BadInput):
         desk.extend_folder("me", id, path, 0, b"1")

@@ -29,7 +29,8 @@ from tondo.app.installation.compose import open_platform
 
 platform = open_platform()
 server, refusals = open_server(platform.home.tracking), Refusals(platform)
-app = Tracking(server, platform, Callers(platform), refusals, partial(record_finished_run, platform))
+on_run_end = partial(record_finished_run, platform)
+app = Tracking(server, platform, Callers(platform), refusals, on_run_end)
 with on_port(app) as port:
     from mlflow import MlflowClient, MlflowException
 

@@ -20,12 +20,12 @@ from tondo.app.check_failures import failure_of
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.installation.jobs.records import JobKind, JobRecord, read_records, write_record
 from tondo.features.durations import HOUR, MINUTE
 
 SUBJECTS = {"experiment": "trial", "rollout": "fraud"}
-STOPPED = Outcome("the platform stopped", transient=True, was_stopped=True)
+STOPPED = JobOutcome("the platform stopped", transient=True, was_stopped=True)
 every_kind = pytest.mark.parametrize("kind", get_args(JobKind))
 
 
@@ -35,7 +35,7 @@ class JobBench(AlertBench):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.commands, self.is_due = list[list[str]](), True
-        self.ended: Outcome | None = Outcome()
+        self.ended: JobOutcome | None = JobOutcome()
         self.jobs = BackgroundJobs(self.platform, self.catalog, self, lambda: self.is_due)
         self.deploy()
         arms = [{"name": "a", "share": 0.5}, {"name": "b", "version": 1, "share": 0.5}]
@@ -56,7 +56,7 @@ class JobBench(AlertBench):
         self.commands.append(list(command))
         return True
 
-    def outcome(self, kind: str, subject: str) -> Outcome | None:
+    def outcome(self, kind: str, subject: str) -> JobOutcome | None:
         """How the latest job ended."""
         return self.ended
 
@@ -76,7 +76,7 @@ def test_a_failed_job_alerts_until_a_retry_succeeds(tmp_path: Path, kind: JobKin
     bench.ended = STOPPED
     assert bench.look() == bench.look(MINUTE) == []
     assert len(bench.commands) == 2
-    bench.ended = Outcome("it crashed")
+    bench.ended = JobOutcome("it crashed")
     (alert,) = bench.look()
     assert alert.text.endswith("it crashed")
     assert commands_in(alert.hint) == [bench.commands[0]]
@@ -85,7 +85,7 @@ def test_a_failed_job_alerts_until_a_retry_succeeds(tmp_path: Path, kind: JobKin
     bench.ended = STOPPED
     assert (bench.look(), bench.look(MINUTE), len(bench.commands)) == ([alert], [alert], 3)
     assert (bench.look(MINUTE), len(bench.commands)) == ([alert], 4)
-    bench.ended = Outcome()
+    bench.ended = JobOutcome()
     assert bench.look() == read_records(bench.platform.home) == []
 
 
@@ -94,7 +94,7 @@ def test_the_alert_ends_when_the_job_is_no_longer_needed(tmp_path: Path, kind: J
     """The job is not retried then."""
     bench = JobBench(tmp_path)
     bench.jobs.start(kind, SUBJECTS.get(kind, ""))
-    bench.ended = Outcome("it crashed")
+    bench.ended = JobOutcome("it crashed")
     assert bench.look()
     bench.set_phases("Steady", "Stopped")
     bench.is_due = False
@@ -105,7 +105,7 @@ def test_the_next_regular_job_does_not_hide_a_failure(tmp_path: Path) -> None:
     """It replaces Ray's record of the failed one."""
     bench = JobBench(tmp_path)
     bench.jobs.start("maintain")
-    bench.ended = Outcome("it crashed")
+    bench.ended = JobOutcome("it crashed")
     assert bench.jobs.start("maintain")
     assert bench.look()
 

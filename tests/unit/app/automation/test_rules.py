@@ -41,7 +41,7 @@ def test_rules_on_drift_mean_what_they_did(bench: Ruled) -> None:
     text = "apiVersion: tondo/v1\nkind: Rule\nmetadata: {name: again}\nspec: {given: watch, %s}"
     for more in ("then: retrain", "when: , then: retrain, budget: "):
         (wanted,) = read_yaml(text % more, "")
-        assert stored.same_text(wanted)
+        assert stored.is_identical_to(wanted)
     quick = make("Rule", "r", {"given": "m", "when": "version", "cool_down": None}).spec
     assert (quick["cool_down"], quick["budget"]) == (0, 100)
 

@@ -23,7 +23,7 @@ from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import check_training_quota
 from tondo.app.times import format_time, parse_time
@@ -268,10 +268,10 @@ class Jobs:
         self.ends[view] = None
         return True
 
-    def outcome(self, view: str) -> Outcome | None:
+    def outcome(self, view: str) -> JobOutcome | None:
         """What the test has set."""
         self._reach(view)
-        return None if self.ends[view] is None else Outcome(self.ends[view])
+        return None if self.ends[view] is None else JobOutcome(self.ends[view])
 
     def _reach(self, view: str) -> None:
         if view in self.unreachable:

@@ -12,7 +12,11 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.capacity import LOAD
 from tondo.app.capacity.service.measured import load_measurements
-from tondo.app.capacity.service.nodes import cluster_availability, replication_factor, spares
+from tondo.app.capacity.service.nodes import (
+    cluster_availability,
+    replication_factor,
+    spare_node_count,
+)
 from tondo.app.capacity.service.plan import Plan, make_plan
 from tondo.app.capacity.service.prices import load_prices
 from tondo.app.capacity.service.workload import Workload
@@ -84,7 +88,7 @@ def test_nodes_are_up_together(nodes: int, needed: int, each: float, share: floa
 def test_spares_are_as_few_as_suffice() -> None:
     """One less would not be enough."""
     for needed in (1, 10, 1_000):
-        more = spares(needed, 0.999, 0.9999)
+        more = spare_node_count(needed, 0.999, 0.9999)
         assert (
             cluster_availability(needed + more, needed, 0.999)
             >= 0.9999

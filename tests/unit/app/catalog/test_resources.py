@@ -13,7 +13,7 @@ from tondo.app.catalog.documents import (
     status_data,
     status_from,
 )
-from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make, read_yaml
 from tondo.app.errors import BadInput
 
@@ -157,10 +157,10 @@ def test_a_hint_knows_the_fields_of_the_part() -> None:
 @pytest.mark.parametrize("text", ["deployment", "Deployments", "DEPLOYMENT"])
 def test_a_kind_may_be_written_as_people_do(text: str) -> None:
     """Any case, singular or plural."""
-    assert kind_of(text) == "Deployment"
-    assert kind_of("feature-views") == "FeatureView"
-    assert kind_of("entities") == "Entity"
-    assert kind_of("model families") == "ModelFamily"
+    assert parse_kind(text) == "Deployment"
+    assert parse_kind("feature-views") == "FeatureView"
+    assert parse_kind("entities") == "Entity"
+    assert parse_kind("model families") == "ModelFamily"
 
 
 def test_metadata_changes_are_not_semantic() -> None:
@@ -168,10 +168,10 @@ def test_metadata_changes_are_not_semantic() -> None:
     old = make("Deployment", "d", {"family": "f"})
     said = make("Deployment", "d", {"family": "f"}, description="words", labels={"a": "b"})
     moved = make("Deployment", "d", {"family": "f", "version": 2})
-    assert old.same_meaning(said)
-    assert not old.same_text(said)
+    assert old.is_equivalent_to(said)
+    assert not old.is_identical_to(said)
     assert old.fingerprint == said.fingerprint
-    assert not old.same_meaning(moved)
+    assert not old.is_equivalent_to(moved)
     assert old.fingerprint != moved.fingerprint
 
 

@@ -11,7 +11,7 @@ import yaml
 
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import CONFIGS, recorded_settings, reload_settings
 from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import Grading, read_cases
@@ -118,7 +118,7 @@ def test_settings_and_project_names(tmp_path: Path) -> None:
     with pytest.raises(TondoError, match="'http' is already set"):
         reload_settings(usual, written(tmp_path, "http: {port: 1}\nhttp: {auth: on}"), {})
     written(tmp_path, "kind: Project\nmetadata: {name: no}", "project.yml")
-    assert project_here(tmp_path) == "no"
+    assert detect_project(tmp_path) == "no"
 
 
 def test_the_gateway_keeps_zeros_and_text(tmp_path: Path) -> None:

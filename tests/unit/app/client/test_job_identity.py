@@ -25,7 +25,12 @@ from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.ray_jobs import open_user_jobs
-from tondo.app.installation.jobs.submitters import Delegate, job_token, submitter_for, variables_for
+from tondo.app.installation.jobs.submitters import (
+    Delegate,
+    job_token,
+    submitter_for,
+    submitter_variables,
+)
 from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings
 from tondo.app.runs.service import training
 from tondo.app.runs.service.request import RunRequest
@@ -163,13 +168,13 @@ def test_rays_job_list_has_no_credential(world: World) -> None:
 def test_a_persons_job_has_the_roles_that_they_have_now(world: World) -> None:
     """Their own token expires long before a job ends, so their groups are kept instead."""
     person = Delegate("kim@example.com", {}, groups=("risk",))
-    sealed = variables_for(submitter_for(world.platform, person, "shop"))[SUBMITTER_VARIABLE]
+    sealed = submitter_variables(submitter_for(world.platform, person, "shop"))[SUBMITTER_VARIABLE]
     world.monkeypatch.setenv(SUBMITTER_VARIABLE, sealed)
     callers = Callers(world.platform)
     for members, roles in (({"group:risk": "owner"}, {"shop": 3}), ({}, {})):
         world.put("Project", "shop", {"members": members})
         assert callers.by_job(job_token()).roles == roles
-    other = variables_for(submitter_for(world.platform, replace(person, name="ann"), "shop"))
+    other = submitter_variables(submitter_for(world.platform, replace(person, name="ann"), "shop"))
     edited = f"{other[SUBMITTER_VARIABLE].partition('.')[0]}.{sealed.partition('.')[2]}"
     world.monkeypatch.setenv(SUBMITTER_VARIABLE, edited)
     with pytest.raises(Unauthorized):

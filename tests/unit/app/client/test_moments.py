@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from tondo.app.catalog.specs import read_duration as from_yaml
 from tondo.app.client.session import parse_pairs
-from tondo.app.data.service.ingest import typed_value
+from tondo.app.data.service.ingest import parse_typed_value
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.times import format_time, parse_time, read_as_of, read_duration, read_span
 from tondo.features.durations import DAY, MINUTE
@@ -67,7 +67,7 @@ def test_a_length_of_time_is_the_same_everywhere(text: str, micros: int) -> None
 
 
 @pytest.mark.parametrize("text", ["", "7", "0d", "-1d", "1.5h", "2y", "999999999999d"])
-def test_what_is_no_length_of_time_is_refused(text: str) -> None:
+def test_invalid_durations_are_rejected(text: str) -> None:
     """The hint shows lengths that are taken."""
     with pytest.raises(BadInput, match="is not a duration") as caught:
         read_duration(text)
@@ -76,12 +76,12 @@ def test_what_is_no_length_of_time_is_refused(text: str) -> None:
 
 def test_texts_take_their_declared_types() -> None:
     """Keys and fields from the command line are what the plan says, never what they look like."""
-    assert typed_value("k", "7", "str") == "7"
-    assert typed_value("k", "7", "int") == 7
-    assert typed_value("k", "7", "float") == 7.0
-    assert typed_value("k", "True", "bool") is True
-    assert typed_value("k", "1970-01-01T00:00:01Z", "time") == 1_000_000
-    assert typed_value("k", "[7, null, 0.5]", "list<float>") == [7.0, None, 0.5]
+    assert parse_typed_value("k", "7", "str") == "7"
+    assert parse_typed_value("k", "7", "int") == 7
+    assert parse_typed_value("k", "7", "float") == 7.0
+    assert parse_typed_value("k", "True", "bool") is True
+    assert parse_typed_value("k", "1970-01-01T00:00:01Z", "time") == 1_000_000
+    assert parse_typed_value("k", "[7, null, 0.5]", "list<float>") == [7.0, None, 0.5]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_texts_take_their_declared_types() -> None:
 def test_a_text_of_another_type_is_refused(text: str, dtype: str) -> None:
     """What does not fit the declared type is an error that names the key."""
     with pytest.raises(BadInput):
-        typed_value("k", text, dtype)
+        parse_typed_value("k", text, dtype)
 
 
 def test_pairs_are_split_at_the_first_equals() -> None:

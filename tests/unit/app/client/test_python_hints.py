@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tondo.app.client.arguments import Span, span_text
-from tondo.app.client.python_wording import in_python_terms
+from tondo.app.client.arguments import TimeRangeLike, format_range_arg
+from tondo.app.client.python_wording import rewrite_errors_for_python
 from tondo.app.errors import TondoError
 from tondo.app.times import read_span
 from tondo.features.errors import BadInput
@@ -42,7 +42,7 @@ def test_suggested_options_are_valid_in_a_shell_and_in_python(
     with pytest.raises(BadInput) as caught:
         [*TypedRows.of(data_file(path), {"key": "str", "value": dtype}, Format()).tables()]
     printed = caught.value.hint
-    with pytest.raises(BadInput), in_python_terms(is_in_memory=False):
+    with pytest.raises(BadInput), rewrite_errors_for_python(is_in_memory=False):
         raise caught.value
     arguments = re.findall(r'(\w+)=("[^"]*")', caught.value.hint)
     assert len(arguments) == choices
@@ -55,7 +55,7 @@ def test_suggested_options_are_valid_in_a_shell_and_in_python(
 
 def test_a_sheet_is_suggested_as_an_argument() -> None:
     """Its name keeps its quotes."""
-    with pytest.raises(BadInput) as caught, in_python_terms(is_in_memory=False):
+    with pytest.raises(BadInput) as caught, rewrite_errors_for_python(is_in_memory=False):
         raise BadInput("two sheets", "Name one with --sheet 'Q1, Q2'.")
     assert caught.value.hint == "Name one with sheet='Q1, Q2'."
 
@@ -69,13 +69,15 @@ def test_a_sheet_is_suggested_as_an_argument() -> None:
         (date(2025, 3, 1), datetime(2025, 3, 2, tzinfo=UTC)),
     ],
 )
-def test_days_in_a_range_are_utc(span: Span) -> None:
+def test_days_in_a_range_are_utc(span: TimeRangeLike) -> None:
     """The end is excluded."""
-    assert read_span(str(span_text(span))) == read_span("2025-03-01T00:00Z/2025-03-02T00:00Z")
+    assert read_span(str(format_range_arg(span))) == read_span(
+        "2025-03-01T00:00Z/2025-03-02T00:00Z"
+    )
 
 
 @pytest.mark.parametrize("span", [datetime(2025, 3, 1, tzinfo=UTC), "2025-03-01T10:00/2025-03-02"])
-def test_a_time_is_not_taken_for_a_day(span: Span) -> None:
+def test_a_time_is_not_taken_for_a_day(span: TimeRangeLike) -> None:
     """A single time is no range, and a time of day needs a zone."""
     with pytest.raises(TondoError):
-        read_span(str(span_text(span)))
+        read_span(str(format_range_arg(span)))

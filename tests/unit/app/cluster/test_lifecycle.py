@@ -37,8 +37,8 @@ from tondo.app.cluster.service.ports import (
 )
 from tondo.app.cluster.service.processes import is_process_alive, processes_of, terminate_processes
 from tondo.app.cluster.service.up import up
-from tondo.app.diagnostics.service.doctor import Finding, examine
-from tondo.app.diagnostics.service.status import ClusterSnapshot, _actors, _serving_rows, status
+from tondo.app.diagnostics.service.doctor import Finding, run_doctor_checks
+from tondo.app.diagnostics.service.status import ClusterSnapshot, _actor_rows, _serving_rows, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.cluster import (
     Cluster,
@@ -125,7 +125,7 @@ def test_a_taken_port_is_told_with_its_holder(platform: Platform) -> None:
     with socket.create_server(("127.0.0.1", platform.settings.http.port)):
         with pytest.raises(Conflict) as caught:
             check_ports(platform.settings)
-        findings = {f.check: f for f in examine(platform)}
+        findings = {f.check: f for f in run_doctor_checks(platform)}
     assert str(platform.settings.http.port) in caught.value.what
     assert f"process {os.getpid()}" in caught.value.what
     assert "TONDO_HTTP_PORT" in caught.value.hint
@@ -441,7 +441,9 @@ def test_a_password_in_the_url_of_the_log_is_mentioned(
     """It goes on working; ``up`` and the doctor say once where it belongs."""
     monkeypatch.setenv("TONDO_STREAM_REDIS_URL", "redis://:swordfish@127.0.0.1:1/0")
     (found,) = [
-        f for f in examine(open_platform()) if f.state == "notice" and f.check == "settings"
+        f
+        for f in run_doctor_checks(open_platform())
+        if f.state == "notice" and f.check == "settings"
     ]
     assert "stream.redis_password_file" in found.hint
     never_up("sys.exit()")
@@ -453,7 +455,7 @@ def test_a_password_in_the_url_of_the_log_is_mentioned(
 
 def test_a_healthy_installation_has_nothing_broken(platform: Platform) -> None:
     """Every check is there, and none is broken."""
-    findings = examine(platform)
+    findings = run_doctor_checks(platform)
     assert [f for f in findings if f.state == "broken"] == []
     names = {finding.check for finding in findings}
     assert {"python", "packages", "home", "disk", "online store", "lake", "operator key"} <= names
@@ -465,12 +467,12 @@ def test_the_doctor_sees_a_key_that_others_can_read(platform: Platform) -> None:
     path.parent.mkdir(parents=True)
     path.write_text(platform.keys().create("operator"))
     path.chmod(0o644)
-    found = {f.check: f for f in examine(platform)}["operator key"]
+    found = {f.check: f for f in run_doctor_checks(platform)}["operator key"]
     assert (found.state, found.hint) == ("broken", f"Run: chmod 600 {path}")
     path.chmod(0o600)
-    assert {f.check: f for f in examine(platform)}["operator key"].state == "ok"
+    assert {f.check: f for f in run_doctor_checks(platform)}["operator key"].state == "ok"
     platform.keys().revoke("operator")
-    assert {f.check: f for f in examine(platform)}["operator key"].state == "broken"
+    assert {f.check: f for f in run_doctor_checks(platform)}["operator key"].state == "broken"
 
 
 def _mended(platform: Platform, finding: Finding) -> list[Finding]:
@@ -501,19 +503,19 @@ def test_the_command_of_a_finding_mends_it(
     monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(token))
     monkeypatch.setenv("TONDO_HTTP_HOST", "0.0.0.0")
     with socket.create_server(("127.0.0.1", platform.settings.dashboard.port)):
-        found = {f.check: f for f in examine(open_platform()) if f.state != "ok"}
+        found = {f.check: f for f in run_doctor_checks(open_platform()) if f.state != "ok"}
         port = f"port {platform.settings.dashboard.port}"
         assert {"operator key", "predictions", "ray token", port} <= found.keys()
         for check in ("operator key", "predictions", "ray token", port):
             assert _mended(platform, found[check]) == [], found[check]
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
-    (exposed,) = [f for f in examine(open_platform()) if f.check == "ray token"]
+    (exposed,) = [f for f in run_doctor_checks(open_platform()) if f.check == "ray token"]
     assert (exposed.state, _mended(platform, exposed)) == ("notice", [])
 
 
 def test_the_doctor_says_what_listens_everywhere(platform: Platform) -> None:
     """The pages that no setting binds to loopback are told."""
-    found = {f.check: f for f in examine(platform)}["bindings"]
+    found = {f.check: f for f in run_doctor_checks(platform)}["bindings"]
     assert found.state == "notice"
     assert str(platform.settings.serving.haproxy_metrics_port) in found.found
 
@@ -537,10 +539,10 @@ def test_status_shows_the_cache_actors_that_the_settings_ask_for(
     actors = {"tondo:cache:0": "ALIVE", "tondo:predictions": "ALIVE"}
     live = ClusterSnapshot(actors, {}, {}, {}, ())
     assert [
-        row.process for row in _actors(platform.settings, Library.from_definitions([]), live)
+        row.process for row in _actor_rows(platform.settings, Library.from_definitions([]), live)
     ] == ["tondo:predictions"]
     monkeypatch.setenv("TONDO_ONLINE_CACHE_ACTORS", "2")
-    rows = _actors(open_platform().settings, Library.from_definitions([]), live)
+    rows = _actor_rows(open_platform().settings, Library.from_definitions([]), live)
     assert [(row.process, row.running) for row in rows] == [
         ("tondo:cache:0", "up"), ("tondo:cache:1", "down"), ("tondo:predictions", "up"),
     ]  # fmt: skip

@@ -19,8 +19,8 @@ from tondo.app.catalog.deployment_status import (
 )
 from tondo.app.catalog.resources import Status, make
 from tondo.app.cluster.policy.reconcile import (
-    Desired,
-    Observed,
+    DesiredCluster,
+    ObservedCluster,
     Push,
     Remember,
     StartActor,
@@ -264,21 +264,25 @@ def test_two_deployments_of_one_name_do_not_fight() -> None:
     """The first deployment by name owns a model's public name; the other one is told."""
     a = Candidate(1, "a" * 64)
     wanted = tuple(Deployment(name, "m", "shop.m", 1) for name in ("b", "a"))
-    observed = Observed(targets={"a": a, "b": a}, replicas=())
-    actions = reconcile(Desired(wanted), observed, 0)
+    observed = ObservedCluster(targets={"a": a, "b": a}, replicas=())
+    actions = reconcile(DesiredCluster(wanted), observed, 0)
     said = {r.deployment: r.progress.message for r in actions if isinstance(r, Remember)}
     assert "already serves" in said["b"]
 
 
 def test_actors_are_started_and_stopped_by_name() -> None:
     """Missing actors are started, unwanted ones are stopped."""
-    actions = reconcile(Desired(actors=frozenset("ab")), Observed(actors=frozenset("bc")), 0)
+    actions = reconcile(
+        DesiredCluster(actors=frozenset("ab")), ObservedCluster(actors=frozenset("bc")), 0
+    )
     assert actions == (StartActor("a"), StopActor("c"))
 
 
 def test_changed_services_are_pushed() -> None:
     """New feature services reach the replicas even if no model changed."""
-    actions = reconcile(Desired(services="new"), Observed(pushed=(), pushed_services="old"), 0)
+    actions = reconcile(
+        DesiredCluster(services="new"), ObservedCluster(pushed=(), pushed_services="old"), 0
+    )
     assert actions == (Push((), "new"),)
 
 

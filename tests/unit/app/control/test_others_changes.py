@@ -56,7 +56,7 @@ def people(tmp_path: Path, shop: Path) -> Iterator[tuple[Person, Person]]:
         yield ann, bob
 
 
-def test_a_change_of_somebody_else_is_not_overwritten(people: tuple[Person, Person]) -> None:
+def test_concurrent_change_is_not_overwritten(people: tuple[Person, Person]) -> None:
     """While Ann reads her plan, Bob applies: she is told what he did, and nothing is changed."""
     ann, bob = people
     edit(ann.project / "project.yaml", "tier: 2", "tier: 1")

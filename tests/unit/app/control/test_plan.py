@@ -64,7 +64,7 @@ def test_words_and_meaning_are_told_apart(service: ControlService, shop: Path) -
     assert "Entity/card" not in changed
 
 
-def test_consequences_name_who_is_touched(service: ControlService, shop: Path) -> None:
+def test_consequences_list_affected_resources(service: ControlService, shop: Path) -> None:
     """A changed view must be materialized again, and says who reads it and with how many rows."""
     apply(service, load_path(shop))
     edit(shop / "definitions.py", "hours(3)), ", "hours(6)), ")

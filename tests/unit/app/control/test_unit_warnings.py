@@ -37,8 +37,8 @@ def test_a_request_view_is_reported_through_a_reference() -> None:
     (warning,) = unit_warnings(applied, applied)
     assert warning.startswith("RequestView/r: x")
     planned = resources(view(), f.RequestView("r", {}, {"x": f.ref("v:late") / f.days(7)}))
-    assert UnitCheck(applied, planned).corrects("RequestView/r")
-    assert not UnitCheck(planned, planned).corrects("RequestView/r")
+    assert UnitCheck(applied, planned).changes_values("RequestView/r")
+    assert not UnitCheck(planned, planned).changes_values("RequestView/r")
 
 
 def test_right_definitions_are_not_reported() -> None:

@@ -14,7 +14,7 @@ from tests.conftest import Tondo
 from tests.unit.conftest import create_table
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.lake import maintain, needed_snapshots, tables
+from tondo.app.data.service.lake import maintain, referenced_snapshots, tables
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
@@ -137,7 +137,7 @@ def test_snapshots_in_use_are_retained(paid: Tondo, shop: Path, tmp_path: Path) 
     tail = materialize(library.view("spending"), lake, platform.online(), now, now=now).version
     Path("most.csv").write_text(HEADER + "a,6.0,2013-01-02T00:00:00Z\n")
     assert paid("features", "ingest", "payments", "most.csv").code == 0
-    assert needed_snapshots(platform) == {first, tail.snapshot}
+    assert referenced_snapshots(platform) == {first, tail.snapshot}
     for days in (1_000, 1_100):
         maintain(later(platform, days * DAY), Library(), None, False, lambda *_: None)
     assert tables(platform)[0]["snapshots"] == 3

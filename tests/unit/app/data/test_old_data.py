@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 import tondo.features as f
-from tondo.app.data.service.old_data import old_data_remarks
+from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.features.durations import DAY
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local
@@ -44,7 +44,7 @@ def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake) -> None:
     """From the moment at which the newest event leaves each; also if the cut leaves it out."""
 
     def remarks(day: int, cut: int | None = None) -> str:
-        return " ".join(old_data_remarks(LIBRARY, VIEW, lake, (cut or day) * DAY, day * DAY))
+        return " ".join(stale_data_warnings(LIBRARY, VIEW, lake, (cut or day) * DAY, day * DAY))
 
     assert remarks(107) == ""
     assert "is 8 days old (1970-04-11T00:00:00Z), so v:week is empty" in remarks(108)
@@ -55,7 +55,7 @@ def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake) -> None:
 def test_old_data_is_expected_in_a_replay(lake: Lake) -> None:
     """Its requests name their own time."""
     library = f.Library.from_definitions([f.FeatureService("s", [VIEW], clock="replay")])
-    assert old_data_remarks(library, VIEW, lake, 500 * DAY, 500 * DAY) == []
+    assert stale_data_warnings(library, VIEW, lake, 500 * DAY, 500 * DAY) == []
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "csv", "arrow"])

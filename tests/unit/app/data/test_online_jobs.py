@@ -30,7 +30,7 @@ from tondo.app.data.service.online import get_online, land, materialize
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.served_check import check, record_of
+from tondo.app.monitoring.service.served_check import check, get_prediction_record
 from tondo.features import (
     FeatureService,
     FeatureView,
@@ -273,7 +273,7 @@ def test_one_prediction_is_recomputed_from_its_own_events(online: Platform) -> N
     served_and_logged(online, spoil=24.0)
     register(online)
     rows = [
-        record_of(online, request, has_recomputed=True)["features"]
+        get_prediction_record(online, request, has_recomputed=True)["features"]
         for request in ("r", "r/1", "r/2")
     ]
     known = [each for row in rows for each in row if each["same"] is not None]

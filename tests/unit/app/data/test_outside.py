@@ -13,7 +13,7 @@ import pytest
 from tests.conftest import Tondo
 from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.installation.compose import open_platform
-from tondo.app.monitoring.service.freshness import freshness_of
+from tondo.app.monitoring.service.freshness import check_freshness
 
 DEFINITIONS = """from datetime import datetime
 
@@ -76,8 +76,8 @@ def test_freshness_is_that_of_the_table(definitions: Path) -> None:
     """Its newest row counts, if it is new enough."""
     platform = open_platform()
     now, sources = platform.clock.now(), platform.library().sources()
-    (fresh,) = freshness_of(platform.lake(), sources, now, 600_000_000)
-    (stale,) = freshness_of(platform.lake(), sources, now, 1_000_000)
+    (fresh,) = check_freshness(platform.lake(), sources, now, 600_000_000)
+    (stale,) = check_freshness(platform.lake(), sources, now, 1_000_000)
     assert (fresh.stale, stale.stale) == (False, True)
 
 

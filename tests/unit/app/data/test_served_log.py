@@ -14,7 +14,7 @@ import pytest
 from tests.support.logged import logged
 from tests.unit.conftest import create_table
 from tondo.app.data.service import served_log
-from tondo.app.data.service.served_log import logged_rows, served_versions, spine_of
+from tondo.app.data.service.served_log import logged_rows, served_versions, spine_from_log
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.served_training import SERVED_AT, SERVED_BY, served_frame
 from tondo.features import (
@@ -140,7 +140,7 @@ def test_rows_come_back_as_they_were_served() -> None:
 def test_a_new_field_is_null_in_older_rows() -> None:
     """Requests from before the service had it can still be read."""
     older = {"entities": ['{"k": "a", "b": 1}'], "request": ['{"limit": 0.5}'], "at": [100]}
-    (row,) = spine_of(pa.table(older), plan()).to_pylist()
+    (row,) = spine_from_log(pa.table(older), plan()).to_pylist()
     assert row == {"k": "a", "b": 1, "limit": 0.5, "due": None, "hard": None, AT: 100}
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from tondo.app.data.commands.statistics import statistics_text
+from tondo.app.data.commands.statistics import format_statistics
 from tondo.features.offline.statistics import statistics_of
 
 
@@ -31,5 +31,5 @@ def test_each_column_reads_well(values: list[Any], shown: str) -> None:
     column = pa.array(values, None if values else pa.int64())
     feature = asdict(statistics_of("x", pa.chunked_array([column])))
     about = {"rows": len(values), "table": "t", "start": None, "until": None, "at": None}
-    line = statistics_text({**about, "features": [feature]}).splitlines()[-1]
+    line = format_statistics({**about, "features": [feature]}).splitlines()[-1]
     assert " ".join(line.split()) == f"x {shown}"

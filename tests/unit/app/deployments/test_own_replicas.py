@@ -14,16 +14,20 @@ from tondo.app.deployments.policy.dedicated_replicas import (
     LOW_LOAD_DELAY,
     LoadSample,
     LoadState,
-    Stage,
+    ReplicaStage,
     next_stage,
     update_load_state,
 )
 from tondo.app.errors import BadInput
 from tondo.features.durations import MINUTE, SECOND
-from tondo.serving.capacity.dedicated_replicas import Needs, Own, route_of
+from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus, ReplicaResources, route_of
 
-THERE, ASKED, NONE = Stage.THERE, Stage.ASKED, Stage.NONE
-STARTING, READY, BROKEN = Own("DEPLOYING"), Own("RUNNING", 2), Own("DEPLOY_FAILED")
+THERE, ASKED, NONE = ReplicaStage.THERE, ReplicaStage.ASKED, ReplicaStage.NONE
+STARTING, READY, BROKEN = (
+    DedicatedAppStatus("DEPLOYING"),
+    DedicatedAppStatus("RUNNING", 2),
+    DedicatedAppStatus("DEPLOY_FAILED"),
+)
 
 
 @pytest.fixture
@@ -49,17 +53,17 @@ def told(bench: ControlBench) -> tuple[bool, str] | None:
         (True, READY, ASKED),
         (True, BROKEN, None),
         (True, replace(READY, is_asked=True), None),
-        (True, Own("UNHEALTHY", 1, is_asked=True), None),
-        (True, Own("UNHEALTHY", 0, is_asked=True), THERE),
+        (True, DedicatedAppStatus("UNHEALTHY", 1, is_asked=True), None),
+        (True, DedicatedAppStatus("UNHEALTHY", 0, is_asked=True), THERE),
         (False, replace(READY, is_asked=True), THERE),
         (False, READY, NONE),
         (False, STARTING, NONE),
-        (False, Own("DELETING", 1), None),
-        (True, Own("DELETING", 1), None),
+        (False, DedicatedAppStatus("DELETING", 1), None),
+        (True, DedicatedAppStatus("DELETING", 1), None),
     ],
 )
 def test_somebody_answers_at_every_stage(
-    is_wanted: bool, own: Own | None, stage: Stage | None
+    is_wanted: bool, own: DedicatedAppStatus | None, stage: ReplicaStage | None
 ) -> None:
     """Replicas are asked only once they are ready, and end only once nobody asks them."""
     assert next_stage(is_wanted, own) == stage
@@ -85,7 +89,7 @@ def test_replicas_that_need_something_else_are_replaced(bench: ControlBench) -> 
     bench.deploy(replicas="own", gpus=0.5, gpu_type="A10G", memory_gb=8)
     bench.plane.step()
     assert bench.own.moves[2:] == [(FAMILY, stage) for stage in (THERE, NONE, THERE, ASKED)]
-    assert bench.own.there()[FAMILY].needs == Needs(0.5, "A10G", 8)
+    assert bench.own.there()[FAMILY].needs == ReplicaResources(0.5, "A10G", 8)
     own = {"family": FAMILY, "replicas": "own"}
     for wrong, said in (
         ({"family": FAMILY, "gpus": 1}, "add replicas: own"),
@@ -132,7 +136,7 @@ def test_a_heavy_model_graduates_and_comes_back(bench: ControlBench) -> None:
     bench.deploy(replicas="auto")
     worked = 0
 
-    def passes(minutes: int, share: float) -> list[Stage]:
+    def passes(minutes: int, share: float) -> list[ReplicaStage]:
         """The moves while two replicas spend that share of their time on the model."""
         nonlocal worked
         before = len(bench.own.moves)
@@ -167,9 +171,11 @@ def test_a_weight_changes_only_after_some_minutes() -> None:
 def test_a_share_is_of_the_time_that_replicas_had() -> None:
     """Not of their work: a model that is alone and hardly asked is not heavy."""
     before = LoadSample(0, 2, {"m": 500})
-    assert LoadSample(1_000, 2, {"m": 1_500}).share_since(before, "m") == 0.5
-    assert LoadSample(1_000, 2, {"m": 100}).share_since(before, "m") == 0  # a replica was replaced
-    assert LoadSample(0, 2, {"m": 900}).share_since(before, "m") == 0
+    assert LoadSample(1_000, 2, {"m": 1_500}).utilization_since(before, "m") == 0.5
+    assert (
+        LoadSample(1_000, 2, {"m": 100}).utilization_since(before, "m") == 0
+    )  # a replica was replaced
+    assert LoadSample(0, 2, {"m": 900}).utilization_since(before, "m") == 0
 
 
 @pytest.mark.parametrize("name", ["a b", "a\nb", "a/b", "ä", "", "-x", 'a"b', "a#b"])

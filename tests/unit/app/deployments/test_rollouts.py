@@ -16,7 +16,7 @@ from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import run_status, save_run
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService
-from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, score_shift
+from tondo.app.deployments.policy.rollout import errors_are_larger, exceeds_rate, score_shift
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.durations import HOUR
@@ -364,10 +364,10 @@ def test_repeated_looks_rarely_raise_a_false_alarm(rate: float, most: int) -> No
     hits = np.random.default_rng(0).random((1_000, 2_000)) < rate
     looks = range(20, 2_001, 20)
     counts = hits.cumsum(axis=1)[:, [look - 1 for look in looks]]
-    alarms = [any(map(is_higher, row, looks, [rate] * len(looks))) for row in counts.tolist()]
+    alarms = [any(map(exceeds_rate, row, looks, [rate] * len(looks))) for row in counts.tolist()]
     assert sum(alarms) <= most
     worse = (np.random.default_rng(0).random((100, 2_000)) < 5 * min(rate, 0.1)).cumsum(axis=1)
-    assert all(is_higher(int(row[-1]), 2_000, rate) for row in worse)
+    assert all(exceeds_rate(int(row[-1]), 2_000, rate) for row in worse)
 
 
 def test_orders_work_while_the_platform_is_down(rolling: Rollouts) -> None:

@@ -20,10 +20,10 @@ from tondo.app.catalog.deployment_status import (
     ValidationVerdict,
 )
 from tondo.app.catalog.resources import make
-from tondo.app.deployments.policy.serving_health import with_unhealthy
-from tondo.app.deployments.policy.state_machine import outage_of
+from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
+from tondo.app.deployments.policy.state_machine import describe_outage
 from tondo.app.diagnostics.service import service_levels
-from tondo.app.diagnostics.service.status import _deployment
+from tondo.app.diagnostics.service.status import _deployment_row
 from tondo.app.installation.compose import Platform
 from tondo.features.durations import HOUR, MINUTE
 
@@ -47,10 +47,10 @@ def looks_served(bench: AlertBench) -> set[bool]:
     other = {"kind": "Source", "name": "other"}
     return {
         serving is not None and serving.status,
-        _deployment(stored).running != "-",
+        _deployment_row(stored).running != "-",
         level.health.state != "down",
         health is None or health.state != "down",
-        with_unhealthy([other], [level.data()])[-1]["name"] != "fraud",
+        add_unhealthy_deployments([other], [level.data()])[-1]["name"] != "fraud",
     }
 
 
@@ -105,8 +105,12 @@ def test_a_replica_that_never_loaded_a_model_does_not_hide_its_failure() -> None
         {"m": ReplicaModelReport(1, "a", True)},
     )
     idle = {"m": ReplicaModelReport(1, "a", True, loaded=False)}
-    assert outage_of("m", progress, [idle, failed]) == "version 1 does not load: no file"
-    assert outage_of("m", progress, [ready, failed]) == outage_of("m", progress, [idle]) == ""
+    assert describe_outage("m", progress, [idle, failed]) == "version 1 does not load: no file"
+    assert (
+        describe_outage("m", progress, [ready, failed])
+        == describe_outage("m", progress, [idle])
+        == ""
+    )
 
 
 def test_alerts_stay_with_the_project_of_a_deleted_resource(bench: AlertBench) -> None:

@@ -126,7 +126,9 @@ def test_the_best_comes_first(payments: Discovery) -> None:
 )
 def test_typos_are_corrected(payments: Discovery, typed: str, known: str | None) -> None:
     """Each unknown word is replaced by the nearest that there is; what is right stays."""
-    other = correct_spelling(SearchQuery(typed), payments.index.holds, payments.index.known_words)
+    other = correct_spelling(
+        SearchQuery(typed), payments.index.holds, payments.index.spelling_candidates
+    )
     assert (other and other.text) == known
 
 

@@ -14,7 +14,7 @@ import tondo
 from tests.support.features.memory_topic import AT, MemoryReader, Topic
 from tondo.app.erasure.service.erasing import erase
 from tondo.app.erasure.service.job import subject_of
-from tondo.app.erasure.service.raw_messages import in_stored_messages
+from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.installation.compose import platform_at
 from tondo.app.streams.service import feeds
 from tondo.app.streams.service.processors import open_local_processors
@@ -95,4 +95,4 @@ def test_any_key_is_found_in_json_and_avro(key):
     values += [json.dumps([["header", str(key).encode().decode("latin-1")]]).encode()]
     letters = pa.table({"__value": [*values, b"\0\0\0\0\1" + avro.getvalue()]})
     subject = Subject.of(Entity("buyer", key="buyer", type=type(key)), [key])
-    assert in_stored_messages(subject, letters).to_pylist() == [True] * 6
+    assert match_dead_letters(subject, letters).to_pylist() == [True] * 6

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.training.learnable_flights import flights_library
-from tondo.app.automation.service.chores import Adaptations
+from tondo.app.automation.service.chores import AdaptationScheduler
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.catalog.resources import make
@@ -306,7 +306,7 @@ def test_shares_adapt_when_they_are_due(bench: ControlBench) -> None:
     """A running experiment is adapted each time; the replicas divide by the new shares."""
     ask(bench, "e", adapt=HOUR, metrics=[{"name": "latency_ms", "within": MINUTE}])
     started: list[str] = []
-    chore = Adaptations(bench.catalog, bench.clock, lambda name: not started.append(name))
+    chore = AdaptationScheduler(bench.catalog, bench.clock, lambda name: not started.append(name))
     assert not chore()
     bench.clock.moment += HOUR
     assert chore()

@@ -13,7 +13,7 @@ from tests.support.loopback import answering
 from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
-from tondo.app.installation.jobs.outcomes import Outcome, outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome, outcome
 from tondo.app.installation.jobs.ray_jobs import (
     delete_job,
     failure,
@@ -121,7 +121,7 @@ def test_the_exit_code_says_whether_a_job_may_succeed_later(code: Any, transient
 
     with answering(dashboard) as url:
         ended = outcome(Cluster("x", "127.0.0.1:1", url, "/home", {}), "j")
-    assert ended == Outcome("no column is named timed out", transient)
+    assert ended == JobOutcome("no column is named timed out", transient)
 
 
 @pytest.mark.parametrize("status", [404, 500, 503])

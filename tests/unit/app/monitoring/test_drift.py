@@ -19,14 +19,19 @@ from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.deployments.service.takeover import unfamiliar_inputs
+from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service import served_rows
-from tondo.app.monitoring.service.acting import act, alert_of, record_drift_result, record_failure
+from tondo.app.monitoring.service.acting import (
+    drift_alert_text,
+    record_drift_result,
+    record_failure,
+    start_retraining,
+)
 from tondo.app.monitoring.service.drift import (
     DriftResult,
     apply_rule,
@@ -212,11 +217,13 @@ def test_a_window_with_too_few_rows_says_nothing(platform: Platform) -> None:
 def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -> None:
     """Of two rules that want a run one gets it, and the monitor's status has what was found."""
     asked: list[RunRequest] = []
-    run = act(stormy, {"calm": Hold("-"), "again": Retrain("5"), "b": Retrain("6")}, asked.append)
+    run = start_retraining(
+        stormy, {"calm": Hold("-"), "again": Retrain("5"), "b": Retrain("6")}, asked.append
+    )
     assert [(each.run_id, each.why, each.promote) for each in asked] == [
         (run, "Rule/again: 5", True)
     ]
-    assert act(stormy, {"calm": Hold("-")}, asked.append) == ""
+    assert start_retraining(stormy, {"calm": Hold("-")}, asked.append) == ""
     with control(platform, "test") as commands:
         decisions = {"calm": Hold("-"), "again": Retrain("5")}
         record_drift_result(commands, stormy, run, NOW, decisions=decisions)
@@ -509,7 +516,7 @@ def test_a_new_version_is_asked_whether_it_knows_its_inputs(
     LakePredictions(platform.lake()).append(table_name(FAMILY), table, f"month-{month}")
     (view,) = {part.view.name: part.view for part in package.plan.views}.values()
     materialize(then, view, then.clock.now(), no_progress)
-    found = unfamiliar_inputs(then, package)
+    found = describe_input_drift(then, package)
     assert told in found
     assert bool(found) == bool(told)
 
@@ -552,6 +559,6 @@ def test_rules_say_who_is_told(rules: Any, drifted: int, stale: bool, told: str)
     found = replace(found_with(drifted, 10), freshness=fresh)
     spec = RuleSpec.model_validate({"given": "watch", **rules})
     decisions = {"rule": apply_rule(spec, found, (), NOW)} if rules else {}
-    alert = alert_of(found, decisions)
+    alert = drift_alert_text(found, decisions)
     assert told in alert
     assert bool(alert) == bool(told)

@@ -20,7 +20,7 @@ from tests.support.training.learnable_flights import (
 from tests.support.training.trained import trained
 from tondo.app.api.console.drift_table import drift_table
 from tondo.app.catalog.specs import MonitorSpec
-from tondo.app.monitoring.commands import _cells
+from tondo.app.monitoring.commands import _format_column
 from tondo.app.monitoring.service.drift import DriftResult, compare_counts, compare_rows
 from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import segment_histograms
@@ -37,8 +37,8 @@ from tondo.training.package import Package
 from tondo.training.package.answer import PROBABILITY
 from tondo.training.package.baseline import (
     Baseline,
-    baseline_of,
     bins_of,
+    parse_baseline,
     text_bins,
     text_codes,
     with_codes,
@@ -204,7 +204,7 @@ def test_a_column_without_values_has_no_psi(package: Package) -> None:
     (column,) = [each for each in result.data()["columns"] if each["column"] == "leg__distance"]
     assert column["psiThreshold"] == np.inf
     for shown in (column, orjson.loads(orjson.dumps(column))):
-        assert _cells(shown)[2:6] == ["yes", "-", "-", "100.00%"]
+        assert _format_column(shown)[2:6] == ["yes", "-", "-", "100.00%"]
 
 
 def test_segments_have_ranges_of_their_own(package: Package) -> None:
@@ -248,9 +248,9 @@ def test_the_category_for_other_texts_is_no_known_one() -> None:
 def test_baselines_with_and_without_limits_are_read() -> None:
     """Earlier releases wrote none, and their reports then claim nothing about the range."""
     baseline = Baseline({"x": bins_of([-1e308, 1e308, np.inf])}, {"": bins_of([0.2, 0.4])})
-    assert baseline_of(orjson.loads(orjson.dumps(baseline.data()))) == baseline
+    assert parse_baseline(orjson.loads(orjson.dumps(baseline.data()))) == baseline
     stored = {"edges": [0.0], "counts": [500, 500], "missing": 0}
-    old = reference_histogram(baseline_of({"features": {}, "score": stored}).scores[""])
+    old = reference_histogram(parse_baseline({"features": {}, "score": stored}).scores[""])
     (column,) = check({"x": old}, {"x": old.count(np.array([-1e9, 1e9] * 100))}).features
     assert (column.outside, column.drifted) == (None, False)
     assert replace(column, psi=1.0).drifted
@@ -261,7 +261,7 @@ def test_replicas_count_new_codes() -> None:
     random = np.random.default_rng(0)
     stores = one_of(3, 17, 40)(random, 900)
     stored = Baseline({"store": with_codes(bins_of(stores), stores)}, {"": bins_of([0.2, 0.4])})
-    baseline = baseline_of(orjson.loads(orjson.dumps(stored.data())))
+    baseline = parse_baseline(orjson.loads(orjson.dumps(stored.data())))
     window = np.array([3, 17, 40, 18, 18, 17.5, -9, 99, np.nan])
     watched = watched_columns([MatrixColumn("store", col("store"))], baseline, PROBABILITY)
     counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))

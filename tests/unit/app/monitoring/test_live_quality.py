@@ -16,12 +16,12 @@ from tests.unit.conftest import create_table, times
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import CANARY, Candidate, RolloutProgress, status_of
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.prediction_table import LakePredictions, tables_of
+from tondo.app.data.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.live_quality import Period, live_quality
+from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.training import scores
@@ -100,7 +100,7 @@ def test_each_version_is_measured_on_its_own_predictions(
 ) -> None:
     """By request id or by entity and time: the same outcomes, and rows without one are counted."""
     (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=served))
-    found = live_quality(platform, FAMILY, Period(), HOUR, lambda *_: None)["versions"]
+    found = live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)["versions"]
     assert [row["version"] for row in found] == [1, 2]
     assert [row["predictions"] for row in found] == [200, 200]
     assert [row["labelled"] for row in found] == [160, 200]
@@ -115,7 +115,9 @@ def test_a_label_in_words_is_measured_like_the_same_in_numbers(
     """Labels such as yes and no count as outcomes in the same way as in training."""
     words = MODEL.replace('col("loss") > 10.0', '"lost"').format(served="")
     (shop / "models" / "fraud" / "model.py").write_text(words)
-    for row in live_quality(platform, FAMILY, Period(), HOUR, lambda *_: None)["versions"]:
+    for row in live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)[
+        "versions"
+    ]:
         assert row["metrics"]["auc"] == pytest.approx(expected(platform, row["version"]))
 
 
@@ -137,7 +139,7 @@ def test_answers_of_another_kind_are_measured_apart(
     log = log.append_column("version", pa.array([3] * ROWS)).append_column("prediction", answers)
     for half in (log.slice(0, 150), log.slice(150)):
         LakePredictions(lake).append("lake.predictions_shop_fraud", half, str(half.num_rows))
-    assert len(tables_of(lake, "lake.predictions_shop_fraud")) == 2
+    assert len(prediction_tables(lake, "lake.predictions_shop_fraud")) == 2
 
     text = MODEL.format(served='served="request"').replace('col("loss") > 10.0', '"lost"')
     text = text.replace("    spine=", '    answer="classes",\n    metric="",\n    spine=')
@@ -162,7 +164,7 @@ def test_a_period_is_split_and_bounded(platform: Platform, shop: Path, tondo: An
     ]
     assert "AUC" in tondo("monitor", "quality", FAMILY).out
     with pytest.raises(NotFound, match="no prediction"):
-        live_quality(platform, FAMILY, Period(end=START), HOUR, lambda *_: None)
+        live_quality(platform, FAMILY, EvaluationPeriod(end=START), HOUR, lambda *_: None)
 
 
 def test_a_calibrated_version_promises_its_quality(
@@ -174,7 +176,9 @@ def test_a_calibrated_version_promises_its_quality(
         for digest, error in (("a", 0.2), ("b", 0.01)):
             metrics = (Metric("calibration_error", error),)
             gallery.create(ModelVersion(FAMILY, digest * 64, "fraud", metrics=metrics))
-    first, second = live_quality(platform, FAMILY, Period(), HOUR, lambda *_: None)["versions"]
+    first, second = live_quality(platform, FAMILY, EvaluationPeriod(), HOUR, lambda *_: None)[
+        "versions"
+    ]
     assert first["expected"] == {}
     log = platform.lake().scan("lake.predictions_shop_fraud")
     chosen = log.filter(pc.equal(log.column("version"), 2)).column("prediction").to_numpy()

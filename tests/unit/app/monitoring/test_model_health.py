@@ -14,8 +14,8 @@ from tondo.app.catalog.resources import Status, make
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.model_health import (
     DeploymentFacts,
-    examine,
-    examine_deployment,
+    assess_deployment,
+    assess_version,
     score,
 )
 from tondo.app.monitoring.service.model_health import model_health
@@ -39,7 +39,9 @@ USED = DeploymentFacts(2, True, True, {"m": "Steady"}, (NOW - DAY, 0), 0.25)
 def lacks(**changes: Any) -> set[str]:
     """What is not good about the good version with changes."""
     return {
-        f.about for f in examine(replace(GOOD, **changes), "eta", "", True, NOW) if not f.is_good
+        f.about
+        for f in assess_version(replace(GOOD, **changes), "eta", "", True, NOW)
+        if not f.is_good
     }
 
 
@@ -50,7 +52,7 @@ def test_each_finding_has_its_evidence() -> None:
     assert lacks(lineage=Lineage(commit="1", dirty=True)) == {"origin"}
     assert lacks(expires_at=NOW) == {"expiry"}
     assert lacks(lineage=Lineage(origin={"installation": "x"})) == set()
-    found = list(examine(GOOD, "", "worse than version 3", False, NOW))
+    found = list(assess_version(GOOD, "", "worse than version 3", False, NOW))
     assert [each.about for each in found if not each.is_good] == ["owner", "gates", "origin"]
     assert score(found) == 0.25
 
@@ -73,7 +75,7 @@ def test_each_finding_has_its_evidence() -> None:
 )
 def test_what_a_deployment_lacks(changes: dict[str, Any], lacking: set[str]) -> None:
     """Drift, wrong features, a spent budget, or no safeguard for an important model."""
-    found = examine_deployment(replace(USED, **changes), "f", "s", NOW)
+    found = assess_deployment(replace(USED, **changes), "f", "s", NOW)
     assert {each.about for each in found if not each.is_good} == lacking
 
 

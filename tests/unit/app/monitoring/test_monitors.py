@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tondo.app.automation.service.chores import Chores, Monitors
+from tondo.app.automation.service.chores import Chores, MonitorScheduler
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Catalog
@@ -46,7 +46,7 @@ def test_monitors_are_checked_at_their_intervals(catalog: Catalog, clock: Manual
         checked.extend(names)
         return True
 
-    monitors = Monitors(catalog, clock, check)
+    monitors = MonitorScheduler(catalog, clock, check)
     assert not monitors()
     clock.set(NOW + HOUR)
     assert (monitors(), monitors(), checked) == (True, False, ["hourly"])
@@ -66,7 +66,7 @@ def test_quick_checks_share_a_process(catalog: Catalog, clock: ManualClock) -> N
         started.append(len(names))
         return True
 
-    monitors = Monitors(catalog, clock, check)
+    monitors = MonitorScheduler(catalog, clock, check)
     clock.set(NOW + 2 * HOUR)
     assert (monitors(), monitors(), monitors(), monitors()) == (True, True, True, False)
     assert sorted(started) == [1, 100, 500]
@@ -88,7 +88,7 @@ def test_a_check_may_end_before_it_is_on_record(
         return True
 
     clock.set(NOW + HOUR)
-    monitors = Monitors(catalog, clock, check)
+    monitors = MonitorScheduler(catalog, clock, check)
     assert (monitors(), monitors()) == (True, False)
     found = {each.resource.name: each.status for each in catalog.list("Monitor")}
     assert {name: (each.phase, each.detail["rows"]) for name, each in found.items()} == (
@@ -100,8 +100,8 @@ def test_a_check_that_could_not_start_is_still_due(catalog: Catalog, clock: Manu
     """While another one is running, say."""
     watch(catalog, "daily")
     clock.set(NOW + DAY)
-    assert not Monitors(catalog, clock, lambda names: False)()
-    assert Monitors(catalog, clock, lambda names: True)()
+    assert not MonitorScheduler(catalog, clock, lambda names: False)()
+    assert MonitorScheduler(catalog, clock, lambda names: True)()
 
 
 def test_runs_are_found_by_name_and_phase(catalog: Catalog) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.conftest import Tondo
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.monitoring.service.regular_checks import RegularChecks
+from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import save_check
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY
@@ -24,7 +24,7 @@ spec: {family: shop.fraud}
 def looked(platform: Platform, started: list[str]) -> list[str]:
     """The monitors after a look, which notes what it starts to check."""
     with platform.catalog_writer("a test") as catalog:
-        RegularChecks(platform, catalog, lambda service: started.append(service) is None)()
+        PeriodicChecks(platform, catalog, lambda service: started.append(service) is None)()
         return [stored.resource.name for stored in catalog.list("Monitor")]
 
 

@@ -14,7 +14,7 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.monitoring.policy.default_monitors import monitors_to_change
+from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.watched_version import watched_version
 from tondo.features.definitions.library import Library, resolve
@@ -40,8 +40,8 @@ def test_each_deployed_version_is_watched(has_champion: bool, tondo_home: Path) 
     with open_platform().catalog() as catalog:
         declared = make("Monitor", "mine", {"family": "p.m", "rows": "served"})
         catalog.write([Put(each, 0) for each in (*deployments, declared)])
-        catalog.write(monitors_to_change(deployments, catalog.list("Monitor")))
-        assert not monitors_to_change(deployments, catalog.list("Monitor"))
+        catalog.write(plan_monitor_changes(deployments, catalog.list("Monitor")))
+        assert not plan_monitor_changes(deployments, catalog.list("Monitor"))
         watched = {
             m.name: watched_version(catalog, gallery, m) for m in catalog.resources("Monitor")
         }

@@ -24,7 +24,7 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
-from tondo.app.installation.jobs.submitters import Submitter, variables_for
+from tondo.app.installation.jobs.submitters import Submitter, submitter_variables
 from tondo.app.runs.service.request import RunRequest, save_run_request
 from tondo.features import BadInput, NotFound
 
@@ -135,7 +135,7 @@ def test_remote_predictions_into_a_table_say_what_to_do(tmp_path: Path) -> None:
 def test_a_subprocess_with_its_own_environment_acts_as_the_submitter(tondo_home: Path) -> None:
     """It finds the submitter in the environment of the job's process."""
     open_platform().keys().create("ann", role="viewer")
-    variables = variables_for(Submitter("key:ann", str(tondo_home), "http://127.0.0.1:1"))
+    variables = submitter_variables(Submitter("key:ann", str(tondo_home), "http://127.0.0.1:1"))
     child = "from tondo.app.installation.jobs.submitters import *; print(current_submitter().name)"
     job = (
         "import os, subprocess, sys;"

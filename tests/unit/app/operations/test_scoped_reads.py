@@ -17,7 +17,7 @@ from tests.support.app.two_projects import TwoProjects
 from tests.support.genai_gateway.spending import spent
 from tests.support.logged import bare, logged
 from tests.unit.conftest import Bench, create_table, json_lines
-from tondo.app.access.hints import ASK_OPERATOR, hint_for, role_needed
+from tondo.app.access.hints import ASK_OPERATOR, hint_for, required_role_for_hint
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import GROUPS
 from tondo.app.api.project_metrics import visible_lines
@@ -152,7 +152,10 @@ def test_status_and_doctor_show_the_own_project(teams: TwoProjects) -> None:
     """Shared parts are shown without details, and no hint names a command for operators."""
     for path in ("/status", "/findings", "/next", "/audit"):
         text = teams.ask("owner-shop", path).text
-        assert ("garden" not in text, role_needed(text) < Role.OPERATOR) == (True, True), text
+        assert ("garden" not in text, required_role_for_hint(text) < Role.OPERATOR) == (
+            True,
+            True,
+        ), text
     assert "Deployment/fraud" in [row["process"] for row in teams.get(SHOP, "/status")]
     assert teams.get("operator", "/next") == {"command": "tondo up"}
     rows = [
@@ -282,7 +285,7 @@ def test_a_hint_says_whom_to_ask(role: Role, hint: str, adapted: str) -> None:
 def test_a_hint_to_delete_needs_the_role_that_the_api_checks(kind: str) -> None:
     """A developer is told to ask an owner before the API refuses them."""
     for verb in ("delete", "undo"):
-        assert role_needed(f"Run: tondo {verb} {kind}/a") is role_for(kind)
+        assert required_role_for_hint(f"Run: tondo {verb} {kind}/a") is role_for(kind)
 
 
 @pytest.mark.parametrize(
@@ -297,7 +300,7 @@ def test_a_hint_to_delete_needs_the_role_that_the_api_checks(kind: str) -> None:
 )
 def test_other_commands_in_hints_have_their_role(command: str, role: Role) -> None:
     """Viewers are not sent to a command that changes something."""
-    assert role_needed(f"Run: tondo {command}") is role
+    assert required_role_for_hint(f"Run: tondo {command}") is role
 
 
 def test_a_chart_group_reads_only_its_metrics(teams: TwoProjects) -> None:

@@ -142,7 +142,7 @@ def test_a_wrong_call_is_told_the_arguments(shop: Path, code: str, hint: str) ->
         ('x = FeatureService("x", ["spendin:*"])', "spendin"),
         ('x = FeatureService("x", ["spending:mean_3"])', "mean_3"),
         ('x = FeatureService("x", [spending], defaults={"spending:mean_3h": "a"})', "mean_3h"),
-        ('x = Entity("card", key="number")', "twice"),
+        ('x = Entity("card", key="number")', "two conflicting definitions"),
     ],
 )
 def test_what_does_not_fit_together_is_told_with_its_line(shop: Path, code: str, said: str) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.installation.current_project import project_here
+from tondo.app.installation.current_project import detect_project
 from tondo.app.projects.service import sending
 from tondo.app.projects.service.sending import pack_project, unpack
 
@@ -38,12 +38,12 @@ def test_only_code_is_sent(project: Path, tmp_path: Path) -> None:
     """Neither secrets nor caches, and in a repository nothing that Git ignores."""
     expected = ["big", "definitions.py", "models/a b/modèle.txt", "project.yaml"]
     assert sent(project, tmp_path / "one") == expected
-    assert project_here(tmp_path / "one") == "weeds"
+    assert detect_project(tmp_path / "one") == "weeds"
     subprocess.run(["git", "init", "-q", str(project)], check=True)
     (project / ".gitignore").write_text("big\n")
     (project / "project.yaml").write_text("kind: Project\nmetadata: {name: roses}\n")
     assert sent(project, tmp_path / "two") == expected[1:]
-    assert project_here(tmp_path / "two") == "roses"
+    assert detect_project(tmp_path / "two") == "roses"
     (project / ".gitignore").write_text("*\n")
     assert sent(project, tmp_path / "three") == expected
 

@@ -23,7 +23,11 @@ from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.quotas.service.data_usage import UsageMeter, counted_snapshots, data_usage_by_project
+from tondo.app.quotas.service.data_usage import (
+    UsageMeter,
+    data_usage_by_project,
+    quota_pinned_snapshots,
+)
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.streams.service.processors import open_local_processors
 from tondo.features import Expect, Source, col
@@ -365,11 +369,11 @@ def test_loads_count_for_a_day_even_if_snapshots_expire_sooner(shop: Shop) -> No
         shop.clock.advance(HOUR)
     for wait, rows, kept in ((HOUR, 9, 3), (DAY, 0, 0)):
         shop.clock.advance(wait)
-        assert len(counted_snapshots(platform)) == kept
+        assert len(quota_pinned_snapshots(platform)) == kept
         verdict = plan_retention(
             platform.lake().history("lake.orders"),
             Retention(HOUR, 0),
-            counted_snapshots(platform),
+            quota_pinned_snapshots(platform),
             shop.clock.now(),
         )
         platform.lake().retain("lake.orders", verdict, 0)

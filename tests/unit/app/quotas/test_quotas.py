@@ -19,7 +19,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.monitoring.policy.default_monitors import monitors_to_change
+from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
 from tondo.app.operations.reach import ChangePermissions, role_for
 from tondo.app.runs.service.training_quota import TrainingQuotas, check_training_quota, with_usage
 from tondo.features.definitions.sources import Source
@@ -206,7 +206,7 @@ def test_deleting_a_project_cannot_raise_its_tier(tondo: Tondo, applied: Path) -
 def test_default_monitors_take_no_quota() -> None:
     """The platform adds them, and removes one when the project declares its own."""
     (deployment,) = _deployments(1)
-    (default,) = (change.resource for change in monitors_to_change([deployment], []))  # type: ignore[union-attr]
+    (default,) = (change.resource for change in plan_monitor_changes([deployment], []))  # type: ignore[union-attr]
     current = _stored(_quota(monitors=1), deployment, default)
     own = [replace(default, name=name, labels={}) for name in ("one", "two")]
     assert not plan(current, own[:1]).empty

@@ -111,7 +111,7 @@ def test_lists_are_inputs_everywhere(platform: Platform, tondo: Any, tmp_path: P
     lengths = {"spending__last_3": 3, "spending__vector": 4, "basket__prices": 2}
     names = [f"{name}[{item}]" for name, length in lengths.items() for item in range(length)]
     assert online.columns == tuple(names)
-    with pytest.raises(BadInput, match="'basket__prices' has 3 items, but the maximum .* was 2"):
+    with pytest.raises(BadInput, match=r"'basket__prices' has 3 items, but the maximum .* was 2"):
         online.score([{"card": "c1", "prices": [1.0, 2.0, 3.0]}], NOW)
 
     window = (NOW - 380 * MINUTE, NOW)

@@ -24,7 +24,7 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.quotas.policy.usage import TrainingUsage, exhausted_quota_reason
 from tondo.app.runs.service.compute_usage import (
     USAGE_FILE,
-    saved_usage,
+    load_usage,
     track_usage,
     unrecorded_usage,
 )
@@ -114,7 +114,7 @@ def test_overlapping_and_resumed_trainings_count_once(tmp_path: Path) -> None:
     count(ComputeTime(gpu=1_000))
     with track_usage(second):
         count(ComputeTime(gpu=1))
-    assert [saved_usage(file).gpu for file in (first, second)] == pytest.approx([105, 6])
+    assert [load_usage(file).gpu for file in (first, second)] == pytest.approx([105, 6])
 
 
 def test_the_hours_of_a_killed_training_count(platform: Platform) -> None:

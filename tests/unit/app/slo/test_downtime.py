@@ -26,7 +26,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.diagnostics.commands.top_page import render_plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.slo.policy.downtime import downtime_in
+from tondo.app.slo.policy.downtime import find_downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period, percent
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
@@ -51,7 +51,7 @@ def test_downtime_equals_a_count_of_single_moments(seed: int) -> None:
         up = [each for each in existing if any(a <= time < b for a, b in each.up)]
         expected[time] = 1 - len(up) / len(existing) if existing else 1
     shares = dict.fromkeys(expected, 0.0)
-    for start, end, share in downtime_in(reports, 10, 50):
+    for start, end, share in find_downtime(reports, 10, 50):
         shares |= dict.fromkeys(range(start, end), share)
     assert shares == pytest.approx(expected)
 

@@ -13,7 +13,13 @@ from tondo.app.alerts.service.data_alerts import stale_alerts
 from tondo.app.client.opening import open as tondo_at
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, budget_usage, is_spent
+from tondo.app.slo.policy.service_levels import (
+    RECENT,
+    WINDOW,
+    Counts,
+    budget_usage,
+    is_budget_exhausted,
+)
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.system.clock import SystemClock
@@ -80,7 +86,7 @@ def test_a_budget_is_a_share_of_the_requests(
     """A few failures among few requests are not judged, but an outage is."""
     found = budget_usage(counts, availability)
     assert found == (None if share is None else pytest.approx(share))
-    assert is_spent(counts, availability) == (share is not None and share >= 1)
+    assert is_budget_exhausted(counts, availability) == (share is not None and share >= 1)
 
 
 def test_the_report_says_what_was_promised_and_measured(

@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.starter.assumptions import Random, fails_within, panel
 from tests.support.app.starter.structure import ROWS, Draft, Drafter, draft, loans, random
 from tondo.app.starter.service.draft.assumptions import HEADING
-from tondo.app.starter.service.draft.horizons import named_horizon
+from tondo.app.starter.service.draft.horizons import horizon_from_name
 from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.durations import DAY, HOUR
 from tondo.features.reading.format import Format
@@ -58,7 +58,7 @@ def test_names_that_look_ahead(draft: Drafter, random: Random, name: str, horizo
     """A height, a unit or a past window is no horizon."""
     folder = draft({"loans": loans(random)}).folder
     (table,) = read_tables([folder / "data/loans.csv"], Format())
-    assert named_horizon(table, "lent_at", name) == horizon
+    assert horizon_from_name(table, "lent_at", name) == horizon
 
 
 @pytest.mark.parametrize("horizon", [4, 10])

@@ -14,7 +14,7 @@ from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.service.event_sources import CheckedEvents
+from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features import Source
 from tondo.serving.web.problem import status_of
 
@@ -52,5 +52,5 @@ def test_the_status_says_whether_a_retry_can_succeed(
     with platform.catalog_writer("a test") as catalog:
         catalog.write([Put(resource_from_definition(each), 0) for each in (STILL, TAPS, TOPIC)])
     with pytest.raises(TondoError, match=message) as caught:
-        asyncio.run(CheckedEvents(platform, NoWriter()).push(source, b"{}", False))
+        asyncio.run(ValidatingEventSink(platform, NoWriter()).push(source, b"{}", False))
     assert status_of(caught.value)[0] == status

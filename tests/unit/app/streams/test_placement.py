@@ -8,7 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.cluster.policy.reconcile import Desired, Observed, StartActor, StopActor, reconcile
+from tondo.app.cluster.policy.reconcile import (
+    DesiredCluster,
+    ObservedCluster,
+    StartActor,
+    StopActor,
+    reconcile,
+)
 from tondo.app.cluster.service.up import check_nodes
 from tondo.app.errors import Conflict
 from tondo.app.installation.settings import load_settings
@@ -38,10 +44,10 @@ def test_after_all_moves_nodes_are_even(places: dict[str, str], nodes: set[str])
 
 def test_a_crowded_actor_is_stopped_and_started() -> None:
     """First one, then the other: it is never there twice."""
-    desired = Desired(actors=frozenset("ab"))
-    seen = Observed(actors=frozenset("ab"), crowded=frozenset("b"))
+    desired = DesiredCluster(actors=frozenset("ab"))
+    seen = ObservedCluster(actors=frozenset("ab"), crowded=frozenset("b"))
     assert reconcile(desired, seen, 0) == (StopActor("b"),)
-    assert reconcile(desired, Observed(actors=frozenset("a")), 0) == (StartActor("b"),)
+    assert reconcile(desired, ObservedCluster(actors=frozenset("a")), 0) == (StartActor("b"),)
 
 
 def test_embedded_stores_refuse_a_second_node() -> None:

@@ -19,7 +19,7 @@ from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.service.processors import streamed_source
+from tondo.app.streams.service.processors import source_for_stream
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
@@ -155,12 +155,12 @@ def test_a_source_without_a_stream_is_refused(platform: Platform, tmp_path: Path
     twin = Source("twin", table="lake.twin", stream="taps", event_time="at",
                   available_at="known", schema={"at": "time", "known": "time"})  # fmt: skip
     library = Library.from_definitions([TAPS, VIEW])
-    assert streamed_source(library, "taps") == TAPS
+    assert source_for_stream(library, "taps") == TAPS
     assert ActiveDefinitions(library).views_for_source(TAPS) == [VIEW]
     with pytest.raises(NotFound, match="no source has the stream 'tap'"):
-        streamed_source(library, "tap")
+        source_for_stream(library, "tap")
     with pytest.raises(Conflict, match="taps, twin"):
-        streamed_source(Library.from_definitions([TAPS, twin]), "taps")
+        source_for_stream(Library.from_definitions([TAPS, twin]), "taps")
 
 
 def test_the_command_line_streams_a_file(tondo: Callable[..., Any], tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from tondo.app.models.commands import _metric_cells
 from tondo.app.terminal.output import (
     Output,
     align_columns,
-    cell,
+    format_cell,
     format_short_time,
     note,
     say,
@@ -80,7 +80,7 @@ def test_times_are_brief_in_tables() -> None:
 )
 def test_values_are_shown_plainly(value: object, shown: str) -> None:
     """Numbers with four digits, truths as yes and no, lists with commas."""
-    assert cell(value) == shown
+    assert format_cell(value) == shown
 
 
 def test_metrics_stand_side_by_side() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.runs.service.run import ProgressText
+from tondo.app.runs.service.run import ProgressFormatter
 from tondo.app.terminal.progress import EtaEstimator, ProgressLogger, progress
 from tondo.training.progress import Progress
 
@@ -21,7 +21,7 @@ class Seconds:
 def test_the_speed_and_the_time_left_are_those_of_the_step() -> None:
     """Neither the start of workers counts, nor rounds that were done in an earlier attempt."""
     clock = Seconds()
-    text_of, pace = ProgressText(clock), EtaEstimator(clock)
+    text_of, pace = ProgressFormatter(clock), EtaEstimator(clock)
     assert text_of(Progress("prepare")) == "prepare"
     assert text_of(Progress("train", 0, 300, rows=1_234)) == "train"
     assert pace("train", 0, 300) == "0 of 300"

@@ -58,7 +58,7 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.training_set import build_training_set, rebuild
-from tondo.features.online.materialize import entity_events, pieces_before
+from tondo.features.online.materialize import chunks_before, entity_events
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import Outside
 from tondo.features.outside.table import open_external
@@ -123,7 +123,7 @@ def test_the_rest_is_the_same_too(at: Outside, rows: Path, tmp_path: Path) -> No
     for own in (source(), source(at)):
         view = views(own)[0]
         snapshot = read_snapshots(plan(view), lake)[own.table]
-        events = valid_events(pa.concat_tables(pieces_before(view, lake, snapshot, MIDDLE)), own)
+        events = valid_events(pa.concat_tables(chunks_before(view, lake, snapshot, MIDDLE)), own)
         key = [events.column(name)[0].as_py() for name in view.entity.keys]
         mine = entity_events(view, lake, snapshot, MIDDLE, key).num_rows
         assert mine == events.column(view.entity.keys[0]).to_pylist().count(key[0]) > 0

@@ -172,11 +172,11 @@ def test_a_crash_between_two_segments(tmp_path: Path) -> None:
 
 def _emptied(path: Path) -> bytes:
     """The segment as it was before its first event."""
-    from tondo.features.stream.segment import HEAD_BYTES, SegmentPosition, encode_mark
+    from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition, encode_mark
 
     first = int(path.stem)
-    return encode_mark(SegmentPosition(first, HEAD_BYTES, ManualClock().now()), first).ljust(
-        HEAD_BYTES, b"\0"
+    return encode_mark(SegmentPosition(first, HEADER_BYTES, ManualClock().now()), first).ljust(
+        HEADER_BYTES, b"\0"
     )
 
 
