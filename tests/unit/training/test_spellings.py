@@ -68,6 +68,7 @@ def test_the_printed_columns_give_the_answers_of_the_library(
     dataset = make_dataset(replace(context.model, columns=columns), context.frame)
     fitted = import_estimator(model, dataset, options)
     assert "spell" not in fitted.remark
+    assert "formatted" not in fitted.remark
     rows = [fitted_on[values.index(v)] for v in dataset.validate.table[f"form__{name}"].to_pylist()]
     assert fitted.expected == pytest.approx(model.predict(pd.DataFrame({name: rows})))
 
