@@ -221,14 +221,12 @@ def test_a_conftest_adds_only_what_it_always_imports(repository):
     """Its fixtures import the servers of other suites."""
     repository.write("tests/left/test_left.py", "")
     repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "tests/left"))
-    conftest = (
-        "if True:\n    import tests.support.app.shop\ndef server():\n    import tests.kafka\n"
-    )
+    conftest = "if True:\n    import tests.shop\ndef server():\n    import tests.kafka\n"
     repository.write("tests/conftest.py", conftest)
     for name in ("shop", "kafka"):
         repository.write(f"tests/{name}.py", "")
     inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
-    assert ("tests/support/app/shop.py" in inputs, "tests/kafka.py" in inputs) == (True, False)
+    assert ("tests/shop.py" in inputs, "tests/kafka.py" in inputs) == (True, False)
 
 
 @pytest.mark.parametrize("setting", ['mark = "ray"', 'examples = "quick"'])

@@ -121,7 +121,7 @@ def test_functions_in_a_pipeline_get_integers_and_none(tmp_path: Path) -> None:
     ("model", "fields", "words"),
     [
         (LogisticRegression(), ["items"], "is not fitted"),
-        ({"model": 1}, ["items"], "has a dict, which cannot predict"),
+        ({"model": 1}, ["items"], "contains a dict, which cannot predict"),
         (b"not a pickle", ["items"], "is damaged"),
         (LinearSVC().fit(OWN[["items"]], LATE), ["items"], "CalibratedClassifierCV"),
         (Ridge().fit(OWN[["items"]], LATE), ["items"], "answer='value'"),

@@ -100,7 +100,7 @@ def read_time_options(
         raise BadInput(
             f"--time {linked[0]} has no effect, because {main.name}, which has the column to "
             "predict, has no time",
-            f"Join that column to the file of {main.name}, or remove this option.",
+            f"Add that column to the file for {main.name}, or remove this option.",
         )
     if times[main.name]:
         for table in (table for table in tables if table.name not in times):

@@ -73,7 +73,7 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
 @pytest.mark.parametrize(
     ("spec", "said"),
     [
-        ({"cron": "0 3 * *"}, "4 fields"),
+        ({"cron": "0 3 * *"}, "expected 5 fields, got 4"),
         ({"cron": "0 0 30 2 *"}, "not a cron expression"),
         ({"cron": "61 3 * * *"}, "Bad minute"),
         ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "not a time zone"),

@@ -186,7 +186,9 @@ def test_a_spec_comes_back_without_its_file(tondo: Tondo, shop: Path) -> None:
     tondo("apply", shop, "--yes")
     for text in ("- broken: [", "- 1", ""):
         file.write_text(text)
-        assert f"{file}: Deployment/fraud names" in tondo("undo", "Deployment/fraud", "--yes").out
+        assert (
+            f"{file}: Deployment/fraud references" in tondo("undo", "Deployment/fraud", "--yes").out
+        )
         assert tondo("undo", "Deployment/fraud", "--yes").code == 0
 
 

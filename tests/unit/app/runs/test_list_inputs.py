@@ -84,14 +84,14 @@ def platform(tondo: Any, shop: Path) -> Platform:
     assert tondo("apply", shop, "--yes").code == 0
     ran = tondo("train", "shop.fraud", "--local", "--promote")
     assert ran.code == 0, ran.err
-    assert ran.out.count("spending:shop (times, maps") == 1
+    assert ran.out.count("spending:shop (timestamps, maps") == 1
     return made
 
 
 def test_lists_are_inputs_everywhere(platform: Platform, tondo: Any, tmp_path: Path) -> None:
     """Batch and online scores agree, drift compares items, and omitted features are listed."""
     shown = tondo("models", "show", "shop.fraud")
-    assert "left_out: spending:shop (times, maps, " in shown.out
+    assert "left_out: spending:shop (timestamps, maps, " in shown.out
     version = tondo("models", "show", "shop.fraud", "-o", "json").data
     assert version["primary"] > 0.95
 

@@ -131,7 +131,7 @@ def _wrong_calls(signature):
 def test_every_public_method_is_guarded(kind: type) -> None:
     """A new method needs no decorator of its own."""
     methods = [getattr(kind, name) for name in dir(kind) if not name.startswith("_")]
-    assert {method.__code__.co_name for method in methods} == {"guarded"}
+    assert {method.__code__.co_name for method in methods} == {"wrapper"}
 
 
 @pytest.mark.parametrize("value", [pd.NA, pd.Series([1, 2]), pd.Series([1, 2]).to_numpy()])
