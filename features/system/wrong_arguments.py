@@ -17,13 +17,13 @@ from typing import Any
 
 # Annotations are read as text, because some of their names are only imported for type checking.
 _TYPES: Mapping[str, tuple[Any, str]] = {
+    "DurationLike": ((str, Integral, timedelta), "a duration such as '7d'"),
     "Iterable": (Iterable, "a list"),
-    "Length": ((str, Integral, timedelta), "a duration such as '7d'"),
     "Mapping": (Mapping, "a dict"),
-    "Moment": ((str, Integral, date), "a time such as '2026-01-31'"),
+    "TimestampLike": ((str, Integral, date), "a time such as '2026-01-31'"),
     "None": (NoneType, "None"),
     "Path": (PathLike, "a Path"),
-    "Span": ((str, Sequence), "a period such as '2026-01-01/2026-02-01'"),
+    "TimeRangeLike": ((str, Sequence), "a period such as '2026-01-01/2026-02-01'"),
     "bool": (bool, "True or False"),
     "datetime": (date, "a datetime"),
     "float": (Real, "a number"),

@@ -36,7 +36,9 @@ RESETS = ["expire", "truncate", "recreate"]
         max_size=60,
     ),
 )
-@patch.multiple("tondo.features.stream.topics.feed", _LOOK_S=0, _WAIT_S=0, MOST_MISFITS=3)
+@patch.multiple(
+    "tondo.features.stream.topics.feed", _CHECK_INTERVAL_S=0, _POLL_TIMEOUT_S=0, MOST_MISFITS=3
+)
 @patch("tondo.features.stream.topics.accounting.MOST_MISFITS", 3)
 def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_appended, actions):
     """An operator answers each stop with the first offset that is really new."""
