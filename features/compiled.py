@@ -1,4 +1,4 @@
-"""The compiled module, ``native``; None if Tondo was built without a C compiler.
+"""Loads the C extension as ``native``, which is None if Tondo was built without a C compiler.
 
 Everything works without it, but a prediction takes about 50% longer.
 """

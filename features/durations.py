@@ -73,16 +73,16 @@ def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
 
 
 def _with_scaled_unit(result: Any, length: Any, divisor: float) -> Any:
-    """Attaches the unit to a scaled duration, unless it is in seconds, like ``days(7) / 1e6``."""
+    """Wraps a scaled value as a duration, except for a conversion to seconds (``/ 1e6``)."""
     unit = _unit(length) * divisor
     if is_multiple(unit, SECOND):
         return result
     return _with_unit(result, MILLISECOND if math.isclose(unit, MILLISECOND) else _unit(length))
 
 
-def is_multiple(number: float, of: float) -> bool:
-    """Returns whether ``number`` is a positive multiple of ``of``, ignoring rounding errors."""
-    ratio = number / of
+def is_multiple(number: float, divisor: float) -> bool:
+    """Whether ``number`` is a positive multiple of ``divisor``, ignoring rounding errors."""
+    ratio = number / divisor
     return 0.5 < ratio < math.inf and math.isclose(ratio, round(ratio), rel_tol=1e-13)
 
 
@@ -276,7 +276,7 @@ def days(count: int) -> Duration:
 def _length(unit: str, count: Any, size: int) -> Duration:
     if is_duration(as_duration(count)):
         raise DefinitionError(
-            f"{unit}() was given a duration, not a number of {unit}", "Use the duration directly."
+            f"{unit}() expects a number of {unit}, got a duration", "Use the duration directly."
         )
     if isinstance(count, float) and count.is_integer():  # as total_seconds() gives
         count = int(count)
@@ -302,7 +302,9 @@ def _register_with_yaml() -> None:
 
     for dumper in (yaml.representer.SafeRepresenter, yaml.SafeDumper, yaml.Dumper):
         for kind in (Duration, ScaledDuration, DurationPower):
-            dumper.add_representer(kind, lambda to, value: to.represent_data(plain(value)))
+            dumper.add_representer(
+                kind, lambda representer, value: representer.represent_data(plain(value))
+            )
 
 
 def duration(us: int) -> str:

@@ -59,9 +59,9 @@ class DeadlinePassed(Unavailable):
 
 
 class Unfinished(Unavailable, DamagedData):
-    """A model could not be verified, because the process reading it timed out or was killed.
+    """Model validation did not finish because its process timed out or was killed.
 
-    It is also a DamagedData, so that callers that only need a valid model can catch that alone.
+    Subclasses DamagedData, so callers can catch all validation failures with one exception type.
     """
 
 

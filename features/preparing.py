@@ -32,7 +32,7 @@ def read_table(
 ) -> pa.Table:
     """Reads files and folders into one table, the same way as `tondo features ingest`.
 
-    Raises BadInput if a file is missing a column or has a value of the wrong type. Lesser problems
+    Raises BadInput if a file is missing a column or has a value of the wrong type. Minor problems
     are issued as Python warnings.
 
     Args:
@@ -102,7 +102,7 @@ def _read(rows: TypedRows) -> tuple[pa.Table, list[str]]:
     table = pa.concat_tables([empty, *rows.tables()])
     remarks = [*rows.remarks.texts()]
     if rows.others:
-        remarks.append(f"these columns are not read: {', '.join(rows.others)}")
+        remarks.append(f"ignored columns: {', '.join(rows.others)}")
     if blank := [name for name in schema if table[name].null_count == len(table) > 0]:
-        remarks.append(f"no row has {', '.join(blank)}")
+        remarks.append(f"columns with only null values: {', '.join(blank)}")
     return table, [text if file.name in text else f"{file.name}: {text}" for text in remarks]

@@ -70,7 +70,7 @@ class LocalArtifacts(ArtifactStore):
 
     def put(self, source: Path) -> str:
         if not source.exists():
-            raise NotFound(f"cannot store {source}: it does not exist")
+            raise NotFound(f"cannot store {source}: the path does not exist")
         digest = tree_digest(source)
         with self._wrap_write_errors(source.name):
             try:
@@ -88,7 +88,7 @@ class LocalArtifacts(ArtifactStore):
         digest, _, part = digest.partition("/")
         path = self.place(digest)
         if not path.exists():
-            raise NotFound(f"artifact {digest[:12]}… is not in {self._root}")
+            raise NotFound(f"artifact {digest[:12]}… not found in {self._root}")
         if tree_digest(path) != digest:
             raise DamagedData(
                 f"artifact {digest[:12]}… at {path} is damaged: its digest has changed",
@@ -113,7 +113,7 @@ class LocalArtifacts(ArtifactStore):
         return not path.exists()
 
     def _empty_trash(self, before: int) -> None:
-        """Completes pending deletions, but restores artifacts that were just stored again."""
+        """Completes pending deletions, but restores any artifact that was recently re-added."""
         for trash_path in self._root.glob(f"{_TRASH_PREFIX}*"):
             if _stored_at(trash_path) >= before:
                 _move(trash_path, self.place(trash_path.name.removeprefix(_TRASH_PREFIX)))
@@ -183,7 +183,7 @@ def part_path(artifact_path: Path, name: str) -> Path:
     """Returns the named subfolder of an artifact. Raises NotFound."""
     folders = {path.name: path for path in artifact_path.iterdir() if path.is_dir()}
     if name not in folders:
-        raise NotFound(f"this model has no part {name!r}", did_you_mean(name, folders, "parts"))
+        raise NotFound(f"model part {name!r} not found", did_you_mean(name, folders, "parts"))
     return folders[name]
 
 

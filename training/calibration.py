@@ -13,8 +13,8 @@ _RELATIVE_BIAS = 0.5
 """The smallest bias to report, as a fraction of the rarer outcome's rate."""
 _MIN_PROBABILITY = 1e-7
 _HINT = (
-    "Use them only for ranking, or look for the cause: class weights, sampling, overfitting, or a "
-    "rate that has changed since the training period."
+    "Use the scores only for ranking, or check for class weights, sampling, overfitting, or a "
+    "change in the base rate since the training period."
 )
 
 
@@ -30,7 +30,10 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         rate, mean = labels.mean(), scores.mean()
         is_large = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
         if is_large and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
-            yield f"Its probabilities average {mean:.3g}, but the test rate is {rate:.3g}. {_HINT}"
+            yield (
+                f"The predicted probabilities average {mean:.3g}, but the positive rate in the "
+                f"test set is {rate:.3g}. {_HINT}"
+            )
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
     classes = labels.astype(np.int64)
@@ -38,8 +41,8 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     constant = -np.log(np.bincount(classes)[classes] / len(classes))
     if _is_significantly_positive(losses - constant):
         yield (
-            f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than the "
-            f"{constant.mean():.4f} of a constant. {_HINT}"
+            f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than a "
+            f"constant prediction ({constant.mean():.4f}). {_HINT}"
         )
 
 

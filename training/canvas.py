@@ -102,7 +102,7 @@ def _parse_int(name: str, value: Any) -> int:
     try:
         number = int(value)
     except (TypeError, ValueError, OverflowError):
-        message = f"{name}={value} is not a whole number"
+        message = f"{name}={value} is not an integer"
         raise DefinitionError(message, f"Pass an integer, such as {name}=100.") from None
     if not -(2**63) <= number < 2**64:
         raise DefinitionError(f"{name}={value} is too large", "Choose a smaller number.")
@@ -121,7 +121,7 @@ def _parse_time(name: str, value: Any) -> datetime | int:
         )
     if isinstance(timestamp, datetime) and timestamp.tzinfo is None:
         message = f"{name}={value} has no time zone"
-        raise DefinitionError(message, f"Write {timestamp.isoformat()}Z if it is UTC.")
+        raise DefinitionError(message, f"For UTC, use {timestamp.isoformat()}Z.")
     return micros(timestamp) if isinstance(timestamp, datetime) else timestamp
 
 
@@ -187,7 +187,9 @@ class Resources:
                 self, time_limit=validate_duration("Resources", "time_limit", self.time_limit)
             )
         if min(self.cpus, self.gpus, self.memory) < 0:
-            raise DefinitionError("resources cannot be negative", "Omit the ones you don't need.")
+            raise DefinitionError(
+                "resources cannot be negative", "Omit any resources you don't need."
+            )
         minimum, maximum = self.workers if isinstance(self.workers, tuple) else (self.workers,) * 2
         if not 0 <= minimum <= maximum:
             raise DefinitionError(
@@ -285,7 +287,7 @@ class CanvasModel:
         if not _FAMILY_PATTERN.fullmatch(self.family):
             raise DefinitionError(
                 f"{self.family!r} is not a valid model family",
-                "Use project.problem in lower case.",
+                "Use a lowercase name of the form project.problem.",
             )
         if self.framework not in FRAMEWORKS:
             raise DefinitionError(
@@ -353,16 +355,16 @@ class CanvasModel:
         if self.spine.time == ARRIVED and not self.split.columns:
             raise DefinitionError(
                 f"{self.family} splits its rows by time, but its spine has no time column",
-                "Set one with Spine(time=…), or use a RandomSplit.",
+                "Set the timestamp column with Spine(time=…), or use a RandomSplit.",
             )
         if self.answer_kind == "ranking" and not self.spine.group:
             raise DefinitionError(
-                f"{self.family} ranks rows, but its spine has no group column",
+                f"{self.family} is a ranking model, but its spine has no group column",
                 "Set Spine(group=...) to the ID column shared by rows that are ranked together.",
             )
         if self.answer_kind == "retrieval" and not self.parameters.get("items"):
             raise DefinitionError(
-                f"{self.family} retrieves items, but the 'items' parameter is not set",
+                f"{self.family} is a retrieval model, but the 'items' parameter is not set",
                 "Set framework='torch' and list the item views in parameters={'items': [...]}.",
             )
         if isinstance(self.spine.label, Mapping) != (self.answer == "values"):

@@ -135,14 +135,14 @@ def compare_with_champion(
     ):
         amount = f"{total - len(unseen):,} of the" if len(unseen) else "all"
         verb = "was trained" if is_certain else "may have been trained"
-        problem = f"it {verb} on {amount} {total:,} test rows, or on later ones"
+        problem = f"it {verb} on {amount} {total:,} test rows or on later data"
         if is_certain:
-            return Comparison(problem=f"{problem}; test on newer rows, or with its split")
+            return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
     try:
         champion_outcomes = _champion_outcomes(dataset, champion)
     except Unavailable as error:
         raise type(error)(
-            f"the champion could not be measured: {error.what}", error.hint
+            f"the champion could not be evaluated: {error.what}", error.hint
         ) from error
     except TondoError as error:
         return Comparison(problem=error.what)
@@ -176,23 +176,25 @@ def compare_with_champion(
     return replace(comparison, candidate=measure(candidate.outcomes, answer), note=note)
 
 
-def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
+def decline_remark(primary: str, current: Numbers, recorded: Numbers) -> str:
     """Returns a warning if the champion scores so badly that the label may have changed, or "".
 
-    ``now`` has its metrics on the candidate's test rows, and ``recorded`` its original test
-    metrics.
+    ``current`` contains the champion's metrics on the candidate's test rows, and ``recorded``
+    contains its original test metrics.
     """
     for metric in ("auc", primary):
-        value, before = now.get(metric), recorded.get(metric)
+        value, before = current.get(metric), recorded.get(metric)
         if value is not None and _has_collapsed(metric, value, before):
             contrast = (
-                "worse than chance" if before is None else f"but {score_text(before)} on its own"
+                "worse than chance"
+                if before is None
+                else f"but was {score_text(before)} on its own test set"
             )
             return (
                 f"The champion's {metric} is {score_text(value)} on these test rows, {contrast}. "
-                "The label or the data may have changed since it was trained. If the label has, "
-                "beating the champion proves little, and callers will get predictions with a new "
-                "meaning."
+                "The label or the data may have changed since it was trained. If the label "
+                "changed, this comparison is unreliable, and the new version's predictions will "
+                "mean something different to callers."
             )
     return ""
 
@@ -244,7 +246,8 @@ def _their_features(
         return rows
     if join is None:
         raise BadInput(
-            f"the features of service {champion_plan.name!r} have changed since it was trained"
+            f"the features of service {champion_plan.name!r} have changed since the champion "
+            "was trained"
         )
     outputs = {output.column for output in candidate_plan.outputs}
     spine = rows.select([name for name in rows.column_names if name not in outputs])

@@ -30,7 +30,7 @@ class ConstantCheck:
     doubt: str = ""
 
     def hold_reason(self, gates: Gates) -> str:
-        """Returns the reason the gates hold the model back, or "" if it passes."""
+        """Returns the reason that the gates block promotion, or "" if the model passes."""
         return self.problem or (self.doubt if gates.significance else "")
 
 
@@ -48,13 +48,14 @@ class _RandomGuesses(Predictions):
 def check_against_constant(
     model: CanvasModel, dataset: Dataset, test: Floats, validation: Callable[[], Floats | None]
 ) -> ConstantCheck:
-    """Compares a model's primary metric on the test rows with that of the best known constant.
+    """Compares a model's primary test metric with the best constant baseline.
 
-    The constant is fitted to the training rows, to the validation rows, or to the rows and weights
-    that the model was trained on, whichever is best. On macro F1, random guessing beats every
-    constant, so the model must beat that instead.
-    ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
-    rows alone do not rule out chance. They are None if the model was trained on those rows.
+    The baseline is the best of three constants, fitted to the training rows, the validation rows,
+    and the weighted rows that the model was trained on. For macro F1, the baseline is random
+    guessing, which beats any constant.
+
+    ``test`` contains the model's test scores. ``validation`` returns its validation scores, or None
+    if it was trained on those rows, and is called only if the test result is not significant.
     """
     metric, answer = model.metric, dataset.answer
     candidate = _combine_predictions(answer, [dataset.test], test)
@@ -89,11 +90,11 @@ def check_against_constant(
     )
     if lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
-            f"{metric} {score_text(value)} is no better than the {score_text(baseline_score)} of "
-            f"{baseline_name}"
+            f"{metric} {score_text(value)} is no better than {baseline_name} "
+            f"({score_text(baseline_score)})"
         )
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
-        return ConstantCheck("it makes the same constant prediction for every test row")
+        return ConstantCheck("the model makes the same constant prediction for every test row")
     groups = jackknife_groups(model, dataset.test.table)
     if is_significant(candidate, best_constant, groups):
         return ConstantCheck()
@@ -107,30 +108,30 @@ def check_against_constant(
     ):
         return ConstantCheck()
     return ConstantCheck(
-        doubt=f"{metric} {score_text(value)} is so close to the {score_text(baseline_score)} of "
-        f"{baseline_name} that the difference may be chance"
+        doubt=f"{metric} {score_text(value)} is not significantly better than {baseline_name} "
+        f"({score_text(baseline_score)})"
     )
 
 
 def constant_scores(
-    answer: Answer, metric: str, fitted: Floats, labels: Floats, weights: Floats | None = None
+    answer: Answer, metric: str, training: Floats, labels: Floats, weights: Floats | None = None
 ) -> Floats:
-    """Fits the best constant to the ``fitted`` labels, and predicts it for each of ``labels``.
+    """Fits the best constant to the ``training`` labels and returns one prediction per label.
 
-    For retrieval, that is one list for all queries, with the most popular items first.
+    For retrieval, the constant is a ranking of items by popularity, shared by all queries.
     """
     if answer.kind == "retrieval":
-        return _popularity_ranks(fitted, labels, weights)
+        return _popularity_ranks(training, labels, weights)
     if answer.kind == "classes":
         # Classes that training does not have are -1.
-        counts = np.bincount(fitted.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
+        counts = np.bincount(training.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
-        value = _quantiles(fitted, levels(answer), weights)
+        value = _quantiles(training, levels(answer), weights)
     elif metric == "mae":
-        value = _quantiles(fitted, [0.5], weights)[0]
+        value = _quantiles(training, [0.5], weights)[0]
     else:
-        value = np.average(fitted, axis=0, weights=weights)
+        value = np.average(training, axis=0, weights=weights)
     return np.full(answer.shape(len(labels)), value, np.float64)
 
 

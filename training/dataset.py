@@ -93,15 +93,15 @@ class Dataset:
         return frame_of_values(self.plan, self.inputs, self.splits()[part].table)
 
     def reading(
-        self, columns: Sequence[MatrixColumn], matrix_of: Callable[[Split], Matrix]
+        self, columns: Sequence[MatrixColumn], build_matrix: Callable[[Split], Matrix]
     ) -> Dataset:
-        """Returns a copy with different columns, using ``matrix_of`` to build each matrix."""
-        parts = (replace(part, matrix=matrix_of(part)) for part in self.splits().values())
+        """Returns a copy with different columns, using ``build_matrix`` to build each matrix."""
+        parts = (replace(part, matrix=build_matrix(part)) for part in self.splits().values())
         train, validate, test = parts
         return replace(self, columns=tuple(columns), train=train, validate=validate, test=test)
 
     def read_by(self, package: Package) -> Dataset:
-        """Returns the dataset with a package's input columns, which may differ from its own."""
+        """Returns the dataset with its matrices rebuilt for a package's input columns."""
         columns, current = package.manifest.columns, map(column_data, self.columns)
         if not package.has_own_code and [*map(column_data, columns)] == [*current]:
             return self
@@ -220,7 +220,7 @@ def _range_hint(time: Ints) -> str:
     if not time.size:
         return "Check the label definition: the label is null in every row."
     first, last = (np.datetime64(int(t), "us") for t in (time.min(), time.max()))
-    return f"Choose periods between {first} and {last} (UTC), where the frame has rows."
+    return f"Choose periods within the data's time range, between {first} and {last} (UTC)."
 
 
 def _output_type(model: CanvasModel, train: pa.Table) -> Answer:
@@ -230,7 +230,7 @@ def _output_type(model: CanvasModel, train: pa.Table) -> Answer:
         if not 2 <= len(classes) <= MAX_CLASSES:
             raise BadInput(
                 f"{model.family} has {len(classes):,} classes in the train period, "
-                f"not 2 to {MAX_CLASSES:,}",
+                f"expected 2 to {MAX_CLASSES:,}",
                 "Choose another period or label. To predict a number, use answer='value'.",
             )
         return Answer("classes", tuple(sorted(classes, key=_natural_sort_key)))

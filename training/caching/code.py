@@ -108,7 +108,7 @@ class _Module:
         return [_Statement(node) for node in tree.body]
 
     def new_dependencies(self) -> Iterator[_Statement]:
-        """Yields the not yet visited statements that affect the needed names."""
+        """Yields unvisited statements that define or mutate the names being traced."""
         for index, statement in enumerate(self.statements):
             if index not in self.used and statement.affects(self.needed):
                 self.used[index] = statement

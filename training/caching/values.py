@@ -71,7 +71,7 @@ class ValueWriter:
 
     def _write_file(self, value: Any, write: Callable[[Path, Any], object]) -> str:
         if self._folder is None:
-            raise BadInput(f"a {type(value).__name__} is too large for a setting")
+            raise BadInput(f"cannot cache a setting of type {type(value).__name__}: too large")
         name = str(self._files)
         self._files += 1
         write(self._folder / name, value)

@@ -29,9 +29,9 @@ _ROUNDS, _PATIENCE = 100, 10
 def distillation_blocker(teacher: Package) -> str:
     """Returns the reason that a model cannot be distilled, or "" if it can."""
     if teacher.manifest.answer.kind not in SINGLE:
-        return "a student can only predict a single number"
+        return "distillation supports only models that predict a single number"
     if any(column.tokenizer for column in teacher.manifest.columns):
-        return "a student does not support text columns"
+        return "distillation does not support text columns"
     return ""
 
 
@@ -78,7 +78,7 @@ def _teacher_scores(teacher: Package, rows: pa.Table) -> Floats:
 
 
 def _add_served_rows(train: Split, dataset: Dataset, teacher: Package, served: pa.Table) -> Split:
-    """Adds served rows to the training split, skipping test rows to avoid leakage."""
+    """Adds logged serving rows to the training split, excluding test rows to avoid leakage."""
     matrix = compile_table(dataset.plan, dataset.columns)(served)
     test_rows = {row.tobytes() for row in dataset.test.matrix}
     is_new = np.array([row.tobytes() not in test_rows for row in matrix], dtype=bool)

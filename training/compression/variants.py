@@ -93,10 +93,10 @@ def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
     best = min(tied, key=lambda variant: (variant.columns, variant.profile["package_bytes"]))
     limit = f"within {max_loss:.3g} of the original's {best.model.metric}"
     if best.name != ORIGINAL:
-        return best, f"{best.name} is the cheapest {limit}"
+        return best, f"{best.name} is the cheapest variant {limit}"
     if len(eligible) == 1:
-        return best, f"the original stays: no variant is {limit}"
-    return best, f"the original stays: no variant {limit} is cheaper"
+        return best, f"keeping the original: no variant is {limit}"
+    return best, f"keeping the original: no variant {limit} is cheaper"
 
 
 def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Variant]:
@@ -122,7 +122,7 @@ def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Var
 def _prune(
     context: RunContext, package: Package, validate: Split, max_loss: float
 ) -> BuiltModel | None:
-    """Binary-searches for the smallest column set that validates within ``max_loss``."""
+    """Binary-searches for the fewest columns that degrade the metric by at most ``max_loss``."""
     model, baseline = context.model, _primary_metric(package, validate)
     names, best = _columns_by_importance(package, validate), None
     safe_count, unsafe_count = 0, len(names)

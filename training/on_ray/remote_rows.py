@@ -21,7 +21,7 @@ class RemoteRows:
     node: str
 
     def __call__(self, path: Path, shard: int, shards: int) -> Iterator[TrainingRows]:
-        """Yields a shard in parts, holding only a few in memory at a time."""
+        """Streams a shard in chunks, holding only a few chunks in memory at a time."""
         task = ray.remote(read_parts).options(
             name=f"read {path.name} for worker {shard + 1} of {shards}",
             num_cpus=0,

@@ -94,17 +94,17 @@ class RayTrainer(Trainer):
         self._framework = framework
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        start_time, notes = time.perf_counter(), self._open_store(job)
-        notes.remove(_ERROR)
+        start_time, store = time.perf_counter(), self._open_store(job)
+        store.remove(_ERROR)
         job = replace(
             job,
             train=job.train.absolute(),
             validate=job.validate.absolute(),
             memory=job.memory or int(self._resources.get("memory", 0)),
         )
-        with _ray_train_environment(), _forward_progress(notes, report), _record_usage(notes):
-            result = self._result(job, notes, self._failures)
-        if error := notes.read(_ERROR):
+        with _ray_train_environment(), _forward_progress(store, report), _record_usage(store):
+            result = self._result(job, store, self._failures)
+        if error := store.read(_ERROR):
             what, hint, transient = error
             raise (Unavailable if transient else TrainingError)(what, hint)
         if result.checkpoint is None:
@@ -113,9 +113,9 @@ class RayTrainer(Trainer):
                 f"See the files in {self._storage}/{job.name}.",
             )
         checkpoint, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - start_time
-        attempts = len(notes.read(_ATTEMPTS))
+        attempts = len(store.read(_ATTEMPTS))
         fitted = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
-        return replace(fitted, from_disk=bool(notes.read(_FROM_DISK)))
+        return replace(fitted, from_disk=bool(store.read(_FROM_DISK)))
 
     def _open_store(self, job: TrainingJob) -> WorkerStore:
         if not self._is_shared:
@@ -124,25 +124,25 @@ class RayTrainer(Trainer):
         folder.mkdir(parents=True, exist_ok=True)
         return FileWorkerStore(folder)
 
-    def _result(self, job: TrainingJob, notes: WorkerStore, retries: int) -> Any:
+    def _result(self, job: TrainingJob, store: WorkerStore, retries: int) -> Any:
         try:
-            result = self._build_trainer(job, notes).fit()
+            result = self._build_trainer(job, store).fit()
             # Preempted workers return True. Resume the run on new workers.
-            return self._result(job, notes, retries) if result.return_value else result
+            return self._result(job, store, retries) if result.return_value else result
         except TrainingFailedError as error:
             raise _to_training_error(job, error) from error
         except RayActorError as error:
             # Ray restarts dead workers, but not their controller.
             if not retries:
                 raise _to_training_error(job, error) from error
-        return self._result(job, notes, retries - 1)
+        return self._result(job, store, retries - 1)
 
-    def _build_trainer(self, job: TrainingJob, notes: WorkerStore) -> Any:
+    def _build_trainer(self, job: TrainingJob, store: WorkerStore) -> Any:
         node_id = ray.get_runtime_context().get_node_id()
         config = {
             "job": job,
             "read": read_parts if self._is_shared else RemoteRows(node_id),
-            "notes": notes,
+            "notes": store,
             "framework": self._framework,
             "gpus": self._resources.get("GPU", 0),
         }
@@ -225,19 +225,19 @@ class _Preempted(Exception):
 def _train_worker(config: dict[str, Any]) -> bool:
     """Runs the training loop in a worker. Returns True if the worker was preempted.
 
-    A model error would recur on every retry, so it is recorded in the notes. The next attempt then
+    A model error would recur on every retry, so it is recorded in the store. The next attempt then
     exits immediately, and the driver raises the error.
     """
-    job, notes, meter = config["job"], config["notes"], ComputeMeter(config["gpus"])
+    job, store, meter = config["job"], config["notes"], ComputeMeter(config["gpus"])
     context = ray.train.get_context()
     rank, world_size = context.get_world_rank(), context.get_world_size()
-    if notes.read(_ERROR):
+    if store.read(_ERROR):
         return False
     latest = ray.train.get_checkpoint()
     start = _load_checkpoint(latest) if latest else Checkpoint()
     if rank == 0:
-        attempts = notes.read(_ATTEMPTS) or []
-        notes.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
+        attempts = store.read(_ATTEMPTS) or []
+        store.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
     # XGBoost and LightGBM would spend seconds importing sklearn, which only estimators need.
     sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
     trainer = local_trainer(config["framework"], "cuda" if config["gpus"] else "cpu")
@@ -245,12 +245,12 @@ def _train_worker(config: dict[str, Any]) -> bool:
         job = _with_network_parameters(job)
     # Workers of an earlier attempt may still be shutting down.
     attempt = ray.get_runtime_context().get_placement_group_id()
-    notice = PreemptionNotice(notes, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
+    notice = PreemptionNotice(store, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
     def save(checkpoint: Checkpoint) -> None:
-        notes.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
-        _report_checkpoint(checkpoint, job, notes, rank)
+        store.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
+        _report_checkpoint(checkpoint, job, store, rank)
         if notice.is_over(checkpoint.rounds):
             raise _Preempted
 
@@ -258,12 +258,12 @@ def _train_worker(config: dict[str, Any]) -> bool:
         read: ReadParts = config["read"]
         rows = trainer.load_rows(job, rank, world_size, read)
         if rows.from_disk:
-            notes.write(_FROM_DISK, True)
+            store.write(_FROM_DISK, True)
         trainer.train(rows, job, start, save, notice.is_last)
     except _Preempted:
         return True
     except TondoError as error:
-        notes.write(_ERROR, [error.what, error.hint, is_transient(error)])
+        store.write(_ERROR, [error.what, error.hint, is_transient(error)])
         if world_size > 1:  # otherwise the other workers would hang
             raise
     return False
@@ -278,7 +278,7 @@ def _with_network_parameters(job: TrainingJob) -> TrainingJob:
 
 
 def _report_checkpoint(
-    checkpoint: Checkpoint, job: TrainingJob, notes: WorkerStore, rank: int
+    checkpoint: Checkpoint, job: TrainingJob, store: WorkerStore, rank: int
 ) -> None:
     """Reports metrics to Ray Train. Rank 0 also uploads the checkpoint."""
     metrics = checkpoint.numbers()
@@ -291,7 +291,7 @@ def _report_checkpoint(
         ray.train.report(
             metrics, checkpoint=ray_checkpoint, checkpoint_upload_fn=_upload_checkpoint
         )
-    notes.write(_PROGRESS, [checkpoint.rounds, job.rounds, metrics])
+    store.write(_PROGRESS, [checkpoint.rounds, job.rounds, metrics])
 
 
 def _upload_checkpoint(checkpoint: Any, name: str) -> Any:
@@ -308,18 +308,18 @@ def _load_checkpoint(checkpoint: Any) -> Checkpoint:
 
 
 @contextmanager
-def _record_usage(notes: WorkerStore) -> Iterator[None]:
+def _record_usage(store: WorkerStore) -> Iterator[None]:
     """Records the workers' compute time on exit, as of their last checkpoints."""
     try:
         yield
     finally:
-        for name in notes.names():
+        for name in store.names():
             if name.startswith(_USAGE):
-                count(ComputeTime(**notes.read(name)))
+                count(ComputeTime(**store.read(name)))
 
 
 @contextmanager
-def _forward_progress(notes: WorkerStore, report: Report) -> Iterator[None]:
+def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
     """Forwards worker progress to ``report`` until the block exits."""
     if report is silent:
         yield
@@ -330,7 +330,7 @@ def _forward_progress(notes: WorkerStore, report: Report) -> Iterator[None]:
         latest, is_stopped = None, False
         while not is_stopped:
             is_stopped = stop.wait(_POLL_SECONDS)
-            progress = notes.read(_PROGRESS)
+            progress = store.read(_PROGRESS)
             if progress != latest:
                 latest = progress
                 report(Progress("train", *progress))

@@ -31,7 +31,7 @@ def read_samples(folder: Path) -> pa.Table:
         with pa.OSFile(str(folder / FILE), "rb") as file:
             return pa.ipc.open_file(file).read_all()
     except (pa.ArrowInvalid, OSError) as error:
-        raise DamagedData(f"the package's samples cannot be read: {error}") from error
+        raise DamagedData(f"cannot read the package's sample rows: {error}") from error
 
 
 def scores_of(samples: pa.Table) -> Floats:

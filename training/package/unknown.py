@@ -1,7 +1,7 @@
-"""Marks unknown categories, which a model reads as missing values.
+"""A sentinel for unknown categories, which models treat as missing values.
 
-The mark is a NaN with a bit set in its payload. Models see a NaN like any other, while drift
-monitoring tells it from a missing value without a second pass over the request.
+The sentinel is a NaN with a payload bit set. Models see an ordinary NaN, while drift monitoring can
+distinguish it from a missing value without a second pass over the request.
 """
 
 from __future__ import annotations

@@ -46,25 +46,26 @@ def category_splits(learner: Learner) -> set[int]:
 
 
 def stored_categories(
-    learner: Learner, texts_of: Callable[[int], Sequence[object]]
+    learner: Learner, get_values: Callable[[int], Sequence[object]]
 ) -> dict[int, list[Any]]:
-    """Returns each categorical input's pandas categories, stored since XGBoost 3.1.
+    """Returns each categorical input's pandas categories (stored by XGBoost 3.1 and later).
 
-    ``texts_of`` returns the family's values of an input. Raises DamagedData if names are cut off.
+    ``get_values`` returns an input's values in the family's data. Raises DamagedData if truncated
+    category names cannot be recovered.
     """
     categories: dict[int, list[Any]] = {}
     for index, stored in enumerate(trees_of(learner).get("cats", {}).get("enc", ())):
         values = np.asarray(stored["values"], np.int64)
         if len(stored.get("offsets", ())) > 1:
             content, offsets = values.astype(np.uint8).tobytes(), [*map(int, stored["offsets"])]
-            texts = _decode_category_names(content, offsets, partial(texts_of, index))
+            texts = _decode_category_names(content, offsets, partial(get_values, index))
             if texts is None:
                 name = (learner.get("feature_names") or {index: index})[index]
                 raise DamagedData(
-                    f"XGBoost truncated the category names of {name} because they are not "
+                    f"XGBoost truncated the category names of column {name} because they are not "
                     "ASCII, and they cannot be recovered from the family's data",
                     "Encode the column with OrdinalEncoder in a scikit-learn pipeline, and import "
-                    "that.",
+                    "the pipeline.",
                 )
             categories[index] = texts
         elif values.size:
@@ -127,7 +128,7 @@ def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
             tree["base_weights"] = [-weight for weight in tree["base_weights"]]
     else:
         raise DamagedData(
-            f"its objective {learner['objective']['name']} has no class 0",
+            f"the model's objective {learner['objective']['name']} has no class 0",
             "Remove --positive-class.",
         )
     params["base_score"] = orjson.dumps(base.tolist()).decode()

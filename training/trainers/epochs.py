@@ -166,7 +166,7 @@ class TrainingLoop:
         return value
 
     def _parts(self, examples: Examples) -> Iterator[torch.Tensor]:
-        """Yields the inputs on the device, in chunks if they are on disk."""
+        """Yields input tensors moved to the training device, in chunks for on-disk data."""
         for part in examples.inputs.split(chunk_rows(examples.rows.matrix)):
             yield part.to(self.device)
 
@@ -242,7 +242,7 @@ class _TrainingState:
             }
 
     def is_over(self, job: TrainingJob) -> bool:
-        """Whether all epochs are done or early stopping applies."""
+        """Whether training has reached the last epoch or the early stopping criterion."""
         return should_stop(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
 
     def checkpoint(self) -> Checkpoint:

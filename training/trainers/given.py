@@ -138,7 +138,7 @@ def import_native_model(
     scores = _predict(model, answer, matrix)
     _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
     if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
-        hint = "To serve one minus this output, pass --positive-class 0; otherwise pass 1."
+        hint = "Pass --positive-class 0 to invert this output (1 - p), or 1 to serve it unchanged."
         check_positive_output(outputs[0], options.outputs, scores, labels, hint)
     remarks = [order_remark, *info.remarks, confirm_match(match, answer, scores, labels)]
     if kind in ("lightgbm", "xgboost"):
@@ -153,7 +153,7 @@ def import_native_model(
         remarks.append(levels_warning(options.logged.outputs or outputs, answer))
     if info.best_round is not None and spec.rounds is None:
         remarks.append(
-            f"the model stopped early and predicts with the rounds up to {info.best_round}; "
+            f"the model stopped early and uses only the rounds up to {info.best_round}; "
             "to use all rounds, as Booster.predict does, save it with joblib"
         )
     if kind == "onnx":
@@ -178,13 +178,13 @@ def _order_remark(file: Path, dataset: Dataset) -> str:
     return "" if has_names(names, columns) else position_warning(dataset.plan, columns, tensor)
 
 
-def median_remark(model: str, needed: Collection[str]) -> str:
+def median_remark(model: str, imputed_columns: Collection[str]) -> str:
     """Returns a remark listing the median-imputed columns, or "" if there are none."""
     remark = (
-        f"{model} cannot predict without {', '.join(needed)}: missing values are replaced with "
-        "the median of the training rows"
+        f"{model} cannot predict without {', '.join(imputed_columns)}: missing values are "
+        "replaced with the median of the training rows"
     )
-    return remark if needed else ""
+    return remark if imputed_columns else ""
 
 
 def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
@@ -243,7 +243,7 @@ def _check_input_count(count: int, columns: Sequence[MatrixColumn]) -> None:
     names = input_names(columns)
     if count != len(names):
         raise BadInput(
-            f"the model reads {count} columns, not the {len(names)} of the family: "
+            f"the model reads {count} columns, but the family has {len(names)}: "
             f"{join_names(names)}",
             "Declare the model's inputs, in order, with columns= in model.py.",
         )
@@ -265,7 +265,9 @@ def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileI
     _check_input_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
     levels = xgboost_files.quantile_levels(learner)
     check_levels(levels, dataset.answer)
-    categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
+    categories = xgboost_files.stored_categories(
+        learner, lambda index: rows.distinct(inputs[index])
+    )
     attributes = learner.get("attributes", {})
     best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
     return _ModelFileInfo(
@@ -309,13 +311,13 @@ def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
     return matrix_of_columns(columns, [rows.values(column) for column in columns])
 
 
-def _rounding_remark(differs: Any, names: Sequence[str]) -> str:
+def _rounding_remark(is_affected: Any, names: Sequence[str]) -> str:
     """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
-    count = int(differs.sum())
-    if count > max(1, _MAX_ROUNDING_FRACTION * len(differs)):
+    count = int(is_affected.sum())
+    if count > max(1, _MAX_ROUNDING_FRACTION * len(is_affected)):
         raise _precision_error(names)
     remark = (
-        f"rounding its inputs to float32 can change the scores of {count} of {len(differs):,} rows"
+        f"rounding inputs to float32 can change the scores of {count} of {len(is_affected):,} rows"
     )
     return remark if count else ""
 
@@ -356,15 +358,15 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
             remarks.append(unknown_categories_warning(converted, converted.categories or (), rows))
         if names:
             missing[spec.name] = names[0]
-            remarks.append(f"a missing {spec.name} is read as its category {names[0]!r}")
+            remarks.append(f"missing {spec.name} values are treated as category {names[0]!r}")
         elif "" in spec.texts and fills_empty_texts(content):
-            remarks.append(f"a missing {spec.name} is read as an empty string")
+            remarks.append(f"missing {spec.name} values are treated as empty strings")
         elif "" in spec.texts:
             missing[spec.name] = UNSEEN
     for dtype, digits in (("float16", "three"), ("float64", "seven")):
         if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
             remarks.append(
-                f"its {dtype} inputs are rounded to about {digits} digits: {join_names(names)}"
+                f"{dtype} inputs are rounded to about {digits} digits: {join_names(names)}"
             )
     if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
         remarks.append(
@@ -401,7 +403,7 @@ def _check_onnx_precision(
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     categorical_names = [column.name for column in dataset.columns if column.categories is not None]
     remark = (
-        f"the file does not name the categories of {join_names(categorical_names)}, so they are "
+        f"the file does not list the categories of {join_names(categorical_names)}, so they are "
         "numbered by their frequency in the family's training rows; the model must have been "
         "trained on the same rows"
     )

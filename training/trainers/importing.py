@@ -34,7 +34,7 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
         names = ()  # the graph names its own outputs
     if options.outputs.chosen and not is_onnx and (has_classes or not names):
         hint = " Choose classes with --positive-class or --classes." if has_classes else ""
-        message = f"{file.name} has no outputs to choose from"
+        message = f"{file.name} does not support output selection"
         raise BadInput(message, f"Remove --model-output.{hint}")
     if not (indexes := signature_order(names, answer, options.outputs)):
         return load(file, dataset, replace(options, logged=replace(options.logged, outputs=())))

@@ -163,7 +163,7 @@ class _RoundCallback:
 
 
 def _uses_sampling(job: TrainingJob) -> bool:
-    """Whether to train in blocks, because LightGBM cannot save its random state.
+    """Whether the job samples rows or columns, which requires training in blocks.
 
     Distributed runs never use blocks, because their workers can connect only once.
     """
@@ -274,7 +274,7 @@ def try_parameters(text: str) -> bytes:
 
 @contextmanager
 def _warnings_as_errors(name: str = "") -> Iterator[None]:
-    """Raises TrainingError if LightGBM fails, or warns that it ignores a parameter."""
+    """Converts LightGBM errors and unknown-parameter warnings to TrainingError."""
     logger, prefix = _WarningCollector(), f"{name}: " if name else ""
     lightgbm.register_logger(logger)
     try:

@@ -47,7 +47,7 @@ def is_on_disk(matrix: Matrix) -> bool:
 
 
 def chunk_rows(matrix: Matrix) -> int:
-    """Returns the number of rows to process at a time: all of them, unless they are on disk."""
+    """Returns the chunk size in rows. An in-memory matrix is processed as a single chunk."""
     return max(1, PART_VALUES // matrix.shape[1] if is_on_disk(matrix) else len(matrix))
 
 

@@ -139,7 +139,7 @@ def _output_indexes(
     if import_options and (import_options.positive or import_options.classes):
         if len(names) == 1:
             raise BadInput(
-                "the model returns one number per row, so it has no classes to choose from",
+                "cannot select classes: the model returns one number per row",
                 "Remove --positive-class and --classes, or wrap the model with custom_model.",
             )
         match = match_classes(names, answer, import_options)
@@ -157,8 +157,8 @@ def _output_indexes(
         raise unmatched_outputs_error(names, answer)
     if answer.is_single:
         raise BadInput(
-            f"predict returned the columns {join_names(names)}, and the family's label "
-            "does not determine which one to serve",
+            f"predict returned the columns {join_names(names)}, but the column to serve "
+            "cannot be inferred from the family's label",
             "Return only the column that the family predicts.",
         )
     raise BadInput(

@@ -145,8 +145,8 @@ def quantize_network(fitted: FittedModel) -> FittedModel:
         original, module = read_architecture(path), load_module(path)
     if not quantize_module(module):
         raise BadInput(
-            f"no layer of the network has {MIN_INT8_WEIGHTS:,} weights, and int8 slows "
-            "down smaller layers",
+            f"int8 quantization requires a layer with at least {MIN_INT8_WEIGHTS:,} weights, "
+            "because it slows down smaller layers",
             "Remove the int8 parameter.",
         )
     inner = {"module": original.module, "arguments": dict(original.arguments)}

@@ -71,7 +71,10 @@ def read_checkpoint(folder: Path) -> Checkpoint:
 
 
 class LoadedRows(NamedTuple):
-    """Training and validation data in the library's format. ``from_disk`` is set if it spilled."""
+    """Training and validation data in the library's format.
+
+    ``from_disk`` is set if the data was spilled to disk.
+    """
 
     train: Any
     validate: Any
@@ -118,7 +121,9 @@ class ResumableTrainer(Trainer, ABC):
 
 def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:
     """Returns a callback that reports progress at each checkpoint."""
-    return lambda saved: report(Progress("train", saved.rounds, job.rounds, saved.numbers()))
+    return lambda checkpoint: report(
+        Progress("train", checkpoint.rounds, job.rounds, checkpoint.numbers())
+    )
 
 
 def best_round(values: Sequence[float], metric: str) -> int:
@@ -127,7 +132,7 @@ def best_round(values: Sequence[float], metric: str) -> int:
 
 
 def should_stop(checkpoint: Checkpoint, job: TrainingJob) -> bool:
-    """Whether all rounds are done or early stopping applies."""
+    """Whether training has reached the last round or the early stopping criterion."""
     if checkpoint.rounds >= job.rounds:
         return True
     values = checkpoint.curve.get(job.metric, ())

@@ -43,9 +43,9 @@ def resolve_network_settings(
     for parameter, value in overrides.items():
         if parameter not in defaults:
             hint = did_you_mean(parameter, defaults, "parameters")
-            raise BadInput(f"{name}: a neural network has no parameter {parameter!r}", hint)
+            raise BadInput(f"{name}: unknown neural network parameter {parameter!r}", hint)
         if problem := _type_mismatch(value, defaults[parameter]):
-            raise BadInput(f"{name}: {parameter}={value!r} is not {problem}", "Correct the value.")
+            raise BadInput(f"{name}: {parameter}={value!r} must be {problem}", "Correct the value.")
     if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
             f"{name} does not specify a pretrained model",

@@ -90,7 +90,7 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
     limit = config["max_position_embeddings"] - _POSITION_OFFSETS[kind]
     if columns > limit or tuned > layers:
         raise BadInput(
-            f"the pretrained model {name} has {layers} layers and a limit of {limit} tokens",
+            f"pretrained model {name} supports at most {layers} tuned layers and {limit} tokens",
             "Lower max_tokens or tuned_layers.",
         )
     return {

@@ -53,9 +53,9 @@ class TorchTrainer(NetworkTrainer):
         return Examples(torch.from_numpy(rows.matrix), rows)
 
     def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
-        """Sets the input scaling, and a two-tower model's bias to the base rate's log odds."""
-        center, spread = _mean_and_std(job, rows.matrix)
-        network.scale(torch.from_numpy(center), torch.from_numpy(spread))
+        """Initializes input scaling, and sets a two-tower model's bias to the prior log odds."""
+        mean, std = _mean_and_std(job, rows.matrix)
+        network.scale(torch.from_numpy(mean), torch.from_numpy(std))
         if job.items and network.is_probability:
             odds = torch.logit(torch.tensor(rows.label.mean()), eps=1e-6)
             torch.nn.init.constant_(network.bias, odds.item())
@@ -63,10 +63,10 @@ class TorchTrainer(NetworkTrainer):
 
     def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
-        center, spread = _mean_and_std(job, rows.matrix)
-        max_z = np.zeros(len(center))
+        mean, std = _mean_and_std(job, rows.matrix)
+        max_z = np.zeros(len(mean))
         for part in _iter_chunks(rows.matrix):
-            distance = np.nanmax(np.abs(part - center) / spread, axis=0, initial=0.0)
+            distance = np.nanmax(np.abs(part - mean) / std, axis=0, initial=0.0)
             max_z = np.maximum(max_z, distance)
         names = job.columns or [f"column {index}" for index in range(len(max_z))]
         outlier_columns = [
@@ -75,9 +75,8 @@ class TorchTrainer(NetworkTrainer):
         if not outlier_columns:
             return ""
         return (
-            f" {', '.join(outlier_columns[:_MAX_LISTED])} have values over {MAX_Z_SCORE:g} "
-            "standard deviations "
-            "from their mean: limit them with clip(), or transform them with log()."
+            f" Some values of {', '.join(outlier_columns[:_MAX_LISTED])} are over {MAX_Z_SCORE:g} "
+            "standard deviations from the mean. Apply clip() or log() to these columns."
         )
 
 
@@ -97,10 +96,10 @@ def _mean_and_std(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
         return np.asarray(total / np.maximum(count, 1))
 
     center = mean(lambda part: part)
-    spread = np.sqrt(mean(lambda part: (part - center) ** 2))
-    spread[spread == 0] = 1.0
-    spread[np.flatnonzero(job.categories)] = np.inf
-    return center, spread
+    std = np.sqrt(mean(lambda part: (part - center) ** 2))
+    std[std == 0] = 1.0
+    std[np.flatnonzero(job.categories)] = np.inf
+    return center, std
 
 
 def _iter_chunks(matrix: Matrix) -> Iterator[Floats]:

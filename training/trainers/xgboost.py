@@ -151,7 +151,9 @@ class LocalTrainer(ResumableTrainer):
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         if not last.model:
-            raise TrainingError(f"{job.name} ended without a model", "See the run's log.")
+            raise TrainingError(
+                f"{job.name} finished without producing a model", "See the run's log."
+            )
         # Later rounds of DART change the weights of earlier trees.
         truncate = job.early_stopping and job.parameters.get("booster") != "dart"
         best = best_round(last.curve[job.metric], job.metric) if truncate else last.rounds - 1
@@ -221,7 +223,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
 
 @contextmanager
 def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
-    """Raises TrainingError if XGBoost fails, or warns that it ignores a parameter."""
+    """Converts XGBoost errors and unused-parameter warnings to TrainingError."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)  # leave other warning categories alone
         try:
@@ -282,7 +284,7 @@ def _train_round(booster: xgboost.Booster, rows: LoadedRows, round_index: int) -
 def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
     if job.metric not in metrics[0]:
         raise TrainingError(
-            f"{job.name}: XGBoost did not measure {job.metric!r}",
+            f"{job.name}: XGBoost did not report metric {job.metric!r}",
             f"Add the metric to eval_metric, which currently lists {', '.join(metrics[0])}.",
         )
     return {name: (*curve.get(name, ()), *(m[name] for m in metrics)) for name in metrics[0]}

@@ -61,7 +61,9 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
                 (progress.done, best([progress.numbers[metric], *(v for _, v in history)]))
             )
             score = score_text(history[-1][1])
-            reason = f"{metric} {score} after {progress.done} rounds was too far behind"
+            reason = (
+                f"{metric} {score} after {progress.done} rounds was too far behind other trials"
+            )
             report(snapshot(rounds=progress.done, reason=reason))
 
     try:

@@ -24,10 +24,10 @@ _RESTART_HINT = "Start a new search."
 class Journal:
     """A search's finished trials, keyed by number and fold."""
 
-    def __init__(self, path: Path, clock: Clock, about: Mapping[str, Any]) -> None:
+    def __init__(self, path: Path, clock: Clock, inputs: Mapping[str, Any]) -> None:
         """Opens or creates the journal.
 
-        ``about`` describes the inputs that trial results depend on. Raises Conflict if they have
+        ``inputs`` describes the inputs that trial results depend on. Raises Conflict if they have
         changed since the search started.
         """
         self.trials: dict[tuple[int, int], Trial] = {}
@@ -39,7 +39,7 @@ class Journal:
         if intact != content:
             os.truncate(path, len(intact))
         if not intact:
-            self._append(about)
+            self._append(inputs)
             return
         try:
             header, *lines = map(orjson.loads, intact.splitlines())
@@ -47,7 +47,7 @@ class Journal:
                 self._replay_line(line)
         except (ValueError, KeyError, TypeError) as error:
             raise DamagedData(f"{path} contains an invalid line: {error}", _RESTART_HINT) from None
-        current = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
+        current = orjson.loads(orjson.dumps(inputs, option=orjson.OPT_NON_STR_KEYS))
         if changed := [name for name in current if header.get(name) != current[name]]:
             raise Conflict(
                 f"the search cannot be resumed because these inputs changed: {', '.join(changed)}",
@@ -77,5 +77,5 @@ class Journal:
         self._before = line.pop("elapsed")
         line.pop("parent", None)  # earlier releases wrote it, and a line for each start of a trial
         if line["state"] != "running":
-            seen = tuple((rounds, value) for rounds, value in line.pop("seen"))
-            self.trials[line["number"], line["fold"]] = Trial(**line, seen=seen)
+            history = tuple((rounds, value) for rounds, value in line.pop("seen"))
+            self.trials[line["number"], line["fold"]] = Trial(**line, seen=history)

@@ -44,7 +44,7 @@ def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
     hint = f"Trials are compared every {training.report_every} rounds. Lower report_every."
     generations = len(generation_ends(training))
     if plan.halving and training.rounds <= training.report_every:
-        raise BadInput(f"{training.rounds} rounds are too few to stop trials early", hint)
+        raise BadInput(f"too few rounds ({training.rounds}) to stop trials early", hint)
     if plan.method == "tpe":
         import optuna  # noqa: F401
     if plan.method != "pbt":
@@ -56,13 +56,13 @@ def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
         )
     if fixed := sorted(plan.space.keys() & {*_IMMUTABLE_PARAMETERS}):
         raise BadInput(
-            f"{fixed[0]} cannot change during training, which population based training requires",
+            f"population based training cannot tune {fixed[0]}: it cannot change during training",
             "Tune this parameter with --search tpe or --search random.",
         )
     if generations < 2:
-        raise BadInput(f"{training.rounds} rounds are too few for several generations", hint)
+        raise BadInput(f"too few rounds ({training.rounds}) for population based training", hint)
     if plan.trials < 2 * generations:
         raise BadInput(
-            "population based training needs several members in each generation",
+            "population based training requires at least 2 trials per generation",
             f"Use at least {2 * generations} trials; 50 is typical.",
         )

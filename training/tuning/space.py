@@ -69,7 +69,7 @@ class Choice:
     values: tuple[Any, ...]
 
     def ends(self) -> tuple[Any, ...]:
-        """Returns all values, since each must be validated separately."""
+        """Returns every candidate value, because a categorical parameter has no bounds."""
         return self.values
 
     def steps(self) -> list[Any]:
@@ -112,7 +112,7 @@ def _parse_option(name: str, text: str) -> Option | None:
     try:
         values = as_json(read_yaml_text(f"[{text}]"))
     except yaml.YAMLError:
-        raise BadInput(f"cannot read {name}={text}", _SYNTAX_HINT) from None
+        raise BadInput(f"invalid search space {name}={text}", _SYNTAX_HINT) from None
     return Choice(tuple(values)) if len(values) > 1 else None
 
 
@@ -128,7 +128,7 @@ def _parse_range(name: str, text: str) -> Range:
             f"{name}={text} is an empty range", f"Put the lower bound first. {_SYNTAX_HINT}"
         )
     if match[3] and low <= 0:
-        message = f"{name}={text} cannot start a log scale at {low}"
+        message = f"invalid range {name}={text}: a log scale cannot start at {low}"
         raise BadInput(message, "Use a positive lower bound, or remove :log.")
     return Range(low, high, log=bool(match[3]))
 

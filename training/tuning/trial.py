@@ -57,8 +57,8 @@ def rank_trials(trials: Trials, metric: str) -> list[Trial]:
 def summary(trials: Trials, metric: str) -> TuningSummary:
     """Summarizes all trials, best first, followed by stopped and failed trials.
 
-    ``noise`` is the standard error of a value. ``alike`` lists the trials that are as good as the
-    best one: they differ from it by no more than twice the standard error of the difference.
+    ``noise`` is the metric's standard error. ``alike`` lists the trials that are statistically tied
+    with the best trial (within two standard errors of the difference).
     """
     ranking = rank_trials(trials, metric)
     incomplete = [trial for trial in trials.values() if not trial.fold and trial not in ranking]
@@ -85,7 +85,7 @@ def summary(trials: Trials, metric: str) -> TuningSummary:
 
 def _is_tied(trials: Trials, best: Trial, other: Trial) -> bool:
     pairs = zip(fold_values(trials, best.number), fold_values(trials, other.number), strict=False)
-    error = standard_error([ours - theirs for ours, theirs in pairs])
+    error = standard_error([best_value - other_value for best_value, other_value in pairs])
     return error is not None and abs((best.value or 0) - (other.value or 0)) <= 2 * error
 
 

@@ -12,9 +12,9 @@ _DROPOUT = 0.1
 
 
 class TextNetwork(Network):
-    """Encodes text and predicts from the mean of its token vectors.
+    """A transformer that predicts from mean-pooled token embeddings.
 
-    Rows hold token IDs padded with NaN. Training updates only the last ``tuned`` of the ``layers``.
+    Each input row contains token IDs padded with NaN. Only the last ``tuned`` layers are trained.
     """
 
     def __init__(
@@ -86,6 +86,6 @@ def _token_mask(rows: torch.Tensor) -> torch.Tensor:
 
 def _trim_padding(rows: torch.Tensor) -> torch.Tensor:
     """Removes positions that are padding in every row, except the first position."""
-    needed = _token_mask(rows).any(0)
-    needed[0] = True
-    return rows[:, needed]
+    used_positions = _token_mask(rows).any(0)
+    used_positions[0] = True
+    return rows[:, used_positions]

@@ -1,8 +1,8 @@
-"""Scores trees stored as arrays, with a tenth of the memory that a library would take.
+"""Evaluates trees stored as flat arrays, using a tenth of the memory of their native library.
 
-Loading a model parses and builds nothing. The compiled module traverses one tree after the other.
-Without it, NumPy traverses all trees together, one level at a time, so that a row takes a few dozen
-calls however many trees there are.
+Loading requires no parsing. The native extension traverses one tree at a time. The NumPy fallback
+traverses all trees together, level by level, so scoring a row takes a few dozen calls regardless of
+the number of trees.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ class CompiledTrees(Runtime):
 class TreesRuntime(Runtime):
     """A NumPy runtime for flattened trees, stored as arrays with one entry per node.
 
-    Roots come first. If ``column`` is less than ``split``, the next node is ``left``, else the node
-    after it. A leaf leads to itself and has a ``score``.
+    Root nodes are stored first. Traversal moves to node ``left`` if the value in ``column`` is less
+    than ``split``, and to ``left + 1`` otherwise. A leaf points to itself and stores a ``score``.
     """
 
     def __init__(self, path: Path) -> None:
@@ -93,9 +93,9 @@ class TreesRuntime(Runtime):
         return self._scores(values.ravel(), start, np.arange(0, rows * width, width)[:, None])
 
     def _scores(self, values: Floats32, node: Ints, row_offsets: Ints | None = None) -> Floats:
-        """Traverses the trees from ``node`` to the leaves, and adds up the scores.
+        """Traverses the trees from ``node`` to the leaves and sums the leaf scores.
 
-        With several rows, ``row_offsets`` is where each begins in ``values``.
+        For a batch, ``row_offsets`` contains each row's start offset in ``values``.
         """
         for _ in range(self._depth):
             column = self._column[node]
@@ -114,7 +114,7 @@ class TreesRuntime(Runtime):
 
 
 def _category_tables(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
-    """Returns each categorical column's index and its table of split results by code."""
+    """Returns each categorical column's index and its lookup table of split directions."""
     names = (name for name in arrays if name.startswith(CHOICES))
     return sorted((int(name.removeprefix(CHOICES)), arrays[name]) for name in names)
 

@@ -84,7 +84,7 @@ def _compute_intercepts(parameters: Mapping[str, str], transform: str) -> Floats
 def _categorical_splits(
     trees: Sequence[Mapping[str, Any]], starts: Ints, sizes: Sequence[int]
 ) -> dict[int, Bools]:
-    """Returns the codes that go right at each categorical split."""
+    """Returns a mask of the category codes sent to the right child, per categorical split."""
     choices = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):
         lists = (tree[f"categories_{part}"] for part in ("nodes", "segments", "sizes"))

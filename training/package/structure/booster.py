@@ -30,40 +30,42 @@ _NO_PARENT = 2**31 - 1
 def check_booster(model: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData unless the model is a valid booster with ``columns`` inputs."""
     learner = model["learner"]
-    parts = _validate_learner(learner["learner_model_param"], columns)
+    output_count = _validate_learner(learner["learner_model_param"], columns)
     booster = learner["gradient_booster"]
     if booster["name"] == "gblinear":
-        _check_equal("weights", len(booster["model"]["weights"]), (columns + 1) * parts)
+        _check_equal("weights", len(booster["model"]["weights"]), (columns + 1) * output_count)
         return
     if booster["name"] == "dart":
         weights, booster = booster["weight_drop"], booster["gbtree"]
         _check_equal("weight_drop", len(weights), len(booster["model"]["trees"]))
-    _check_trees(booster["model"], columns, parts)
+    _check_trees(booster["model"], columns, output_count)
 
 
 def _validate_learner(learner: Mapping[str, Any], columns: int) -> int:
     """Validates the learner parameters and returns the number of scores per row."""
     _check_equal("num_feature", int(learner["num_feature"]), columns)
     if not _SCORES.fullmatch(learner["base_score"]):
-        raise DamagedData("its base_score is not a number")
-    parts = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
-    if learner["base_score"].count(",") + 1 not in (1, parts):
-        raise DamagedData(f"its base_score does not match its {parts} outputs")
-    return parts
+        raise DamagedData("the model's base_score is not a number")
+    output_count = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
+    if learner["base_score"].count(",") + 1 not in (1, output_count):
+        raise DamagedData(f"the model's base_score does not match its {output_count} outputs")
+    return output_count
 
 
-def _check_trees(model: Mapping[str, Any], columns: int, parts: int) -> None:
+def _check_trees(model: Mapping[str, Any], columns: int, output_count: int) -> None:
     trees = model["trees"]
     _check_equal("num_trees", int(model["gbtree_model_param"]["num_trees"]), len(trees))
     _check_equal("tree_info", len(model["tree_info"]), len(trees))
-    if parts > max(len(trees), 1):
-        raise DamagedData(f"it has {parts} scores per row, but only {len(trees)} trees")
+    if output_count > max(len(trees), 1):
+        raise DamagedData(
+            f"the model has {output_count} scores per row, but only {len(trees)} trees"
+        )
     part = _read_ints(model, "tree_info")
-    if part.size and not 0 <= part.min() <= part.max() < parts:
+    if part.size and not 0 <= part.min() <= part.max() < output_count:
         raise DamagedData("a tree belongs to a class that does not exist")
     rounds = _read_ints(model, "iteration_indptr") if "iteration_indptr" in model else np.zeros(0)
     if rounds.size and (rounds[0] != 0 or rounds[-1] != len(trees) or (np.diff(rounds) < 0).any()):
-        raise DamagedData("its rounds do not match its trees")
+        raise DamagedData("the model's boosting rounds do not match its trees")
     if trees:
         _check_nodes(trees, columns)
 
@@ -101,10 +103,10 @@ def _global_indexes(children: Ints, start: Ints, end: Ints) -> Ints:
 def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
     parameters = tree["tree_param"]
     nodes = int(parameters["num_nodes"])
-    _check_equal("num_feature of a tree", int(parameters["num_feature"]), columns)
+    _check_equal("a tree's num_feature", int(parameters["num_feature"]), columns)
     if nodes < 1 or int(parameters.get("size_leaf_vector", 1)) > 1:
         raise DamagedData(
-            "one of its trees is empty, or has several scores per leaf",
+            "a tree is empty or has several scores per leaf",
             "If it was fitted with multi_strategy='multi_output_tree', save the estimator with "
             "joblib. Otherwise save it again.",
         )
@@ -116,9 +118,9 @@ def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
     )
     categories = _read_ints(tree, "categories")
     if not len(node) == len(start) == len(size):
-        raise DamagedData("its category lists differ in length")
+        raise DamagedData("a tree's category lists differ in length")
     if not np.array_equal(np.flatnonzero(_read_ints(tree, "split_type")), np.sort(node)):
-        raise DamagedData("its category lists do not match its nodes")
+        raise DamagedData("a tree's category lists do not match its nodes")
     if node.size and not (
         start.min() >= 0 <= size.min() and (start + size).max() <= len(categories)
     ):

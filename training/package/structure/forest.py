@@ -25,7 +25,7 @@ def count_reachable(left: Ints, right: Ints, roots: Ints) -> int:
     level = roots
     while level.size:
         if seen[level].any() or len(np.unique(level)) < len(level):
-            raise DamagedData("its trees have a cycle, or share a node")
+            raise DamagedData("the model's trees have a cycle or share a node")
         seen[level] = True
         inner = level[left[level] != LEAF]
         level = np.concatenate([left[inner], right[inner]])
@@ -37,4 +37,4 @@ def check_splits(left: Ints, column: Ints, columns: int) -> None:
     indexes = column[left != LEAF]
     if indexes.size and not (indexes.min() >= 0 and indexes.max() < columns):
         invalid = int(indexes.max() if indexes.max() >= columns else indexes.min())
-        raise DamagedData(f"a tree reads column {invalid} of {columns}")
+        raise DamagedData(f"a tree splits on column {invalid}, but the model has {columns} columns")

@@ -47,9 +47,9 @@ def check_onnx(content: bytes, columns: int) -> None:
     try:
         model = onnx.load_model_from_string(content)
     except DecodeError as error:
-        raise DamagedData("it is truncated or not an ONNX model") from error
+        raise DamagedData("the file is truncated or not an ONNX model") from error
     if model.functions or model.training_info or not model.graph.node:
-        raise DamagedData("it must contain operators, and no functions or training graph")
+        raise DamagedData("the model must contain operators and no functions or training graph")
     _check_input(model.graph, columns)
     for tensor in _tensors(model.graph):
         _check_tensor(tensor)
@@ -80,13 +80,15 @@ def _check_input(graph: Any, columns: int) -> None:
     constants = {tensor.name for tensor in graph.initializer}
     inputs = [entry for entry in graph.input if entry.name not in constants]
     if len(inputs) != 1:
-        raise DamagedData(f"it has {len(inputs)} inputs instead of one matrix")
+        raise DamagedData(f"the model has {len(inputs)} inputs, expected a single matrix")
     tensor_type = inputs[0].type.tensor_type
     sizes = [size.dim_value for size in tensor_type.shape.dim]
     if tensor_type.elem_type != onnx.TensorProto.FLOAT or len(sizes) != 2:
-        raise DamagedData("its input is not a float32 matrix")
+        raise DamagedData("the model's input is not a float32 matrix")
     if sizes[0] > 0 or sizes[1] not in (0, columns):
-        raise DamagedData(f"its input is {sizes[0] or 'any'} × {sizes[1]}, not any × {columns}")
+        raise DamagedData(
+            f"the input shape is {sizes[0] or 'any'} × {sizes[1]}, expected any × {columns}"
+        )
 
 
 def _tensors(graph: Any) -> Iterator[Any]:
@@ -143,17 +145,17 @@ def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
     names = ("nodes_truenodeids", "nodes_falsenodeids", "nodes_featureids")
     true_ids, false_ids, column = (_int_attribute(values, name) for name in names)
     if len({len(part) for part in (tree, node_ids, modes, true_ids, false_ids, column)}) != 1:
-        raise DamagedData("the attributes of its trees differ in length")
+        raise DamagedData("the tree ensemble's node attributes differ in length")
     keys = tree * _ID_LIMIT + node_ids
     if len(np.unique(keys)) != len(keys):
-        raise DamagedData("its trees have duplicate nodes")
+        raise DamagedData("the model's trees have duplicate nodes")
     left, right = (
         np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree * _ID_LIMIT + child))
         for child in (true_ids, false_ids)
     )
     roots = np.flatnonzero(np.append(True, np.diff(tree) != 0)) if len(tree) else tree
     if count_reachable(left, right, roots) != len(left):
-        raise DamagedData("its trees have unreachable nodes")
+        raise DamagedData("the model's trees have unreachable nodes")
     check_splits(left, column, columns)
 
 
@@ -168,5 +170,5 @@ def _int_attribute(values: Mapping[str, Any], name: str) -> Ints:
     """Reads an attribute with one integer per node. Raises DamagedData if one is out of range."""
     array = np.array(values[name].ints, dtype=np.int64)
     if array.size and not 0 <= array.min() <= array.max() < _ID_LIMIT:
-        raise DamagedData(f"{name} are out of range")
+        raise DamagedData(f"values of attribute {name} are out of range")
     return array

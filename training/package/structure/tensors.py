@@ -34,7 +34,7 @@ def check_tensors(path: Path, columns: int) -> None:
     """Raises DamagedData if a file is corrupt or expects a different number of columns."""
     width = read_architecture(path).arguments.get("columns")
     if width != columns:
-        raise DamagedData(f"its module expects {width} columns, not {columns}")
+        raise DamagedData(f"the network expects {width} columns, not {columns}")
 
 
 def read_architecture(path: Path) -> Architecture:
@@ -46,11 +46,11 @@ def read_architecture(path: Path) -> Architecture:
         if isinstance(data["class"], str) and isinstance(data["arguments"], dict):
             return Architecture(data["class"], data["arguments"])
     except SafetensorError as error:
-        raise DamagedData(f"it is truncated or not a safetensors file: {error}") from error
+        raise DamagedData(f"the file is truncated or not a safetensors file: {error}") from error
     except (KeyError, TypeError, ValueError):
         pass
     raise DamagedData(
-        "its metadata does not name the module class of its tensors",
+        "the file's metadata does not specify a module class",
         'Save it with metadata={"module": \'{"class": "mlp", "arguments": {"columns": 8}}\'}.',
     )
 

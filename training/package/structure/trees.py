@@ -23,39 +23,39 @@ def check_trees(path: Path, columns: int) -> None:
     try:
         arrays = load(path.read_bytes())
     except SafetensorError as error:
-        raise DamagedData(f"it is truncated or not a safetensors file: {error}") from error
+        raise DamagedData(f"the file is truncated or not a safetensors file: {error}") from error
     column, left, split, score = (arrays[name] for name in _NODE_FIELDS)
     roots, depth, transform, *parts = arrays["about"].tolist()
     values = _validate_choices(arrays, columns)
     if not 0 <= transform < len(TRANSFORMS) or roots % len(arrays["base"]):
-        raise DamagedData("its tree header does not match its outputs")
+        raise DamagedData("the tree header does not match the model's output count")
     if parts not in ([], [len(arrays["base"])]):
-        raise DamagedData("its tree header does not match its outputs")
+        raise DamagedData("the tree header does not match the model's output count")
     if any(array.shape != left.shape or array.ndim != 1 for array in (column, split, score)):
-        raise DamagedData("its arrays differ in length")
+        raise DamagedData("the tree node arrays differ in length")
     is_leaf = left == np.arange(len(left))
     left_children = np.where(is_leaf, LEAF, left).astype(np.int64)
     right_children = np.where(is_leaf, LEAF, left_children + 1)
     if not 0 < roots <= len(left):
         raise DamagedData("the tree count must be between 1 and the node count")
     if count_reachable(left_children, right_children, np.arange(roots)) != len(left):
-        raise DamagedData("its trees have unreachable nodes")
+        raise DamagedData("the model's trees have unreachable nodes")
     if _depth(left_children, roots) != depth:
-        raise DamagedData("its trees do not have the declared depth")
+        raise DamagedData("the model's trees do not have the declared depth")
     check_splits(left_children, column, values)
     if (column[~is_leaf] == 2 * columns).any():
-        raise DamagedData("a tree node reads the value reserved for leaves")
+        raise DamagedData("a tree node splits on the column reserved for leaves")
     if (column[is_leaf] != 2 * columns).any() or (split[is_leaf] != np.inf).any():
         raise DamagedData("a tree leaf has a split")
 
 
 def _validate_choices(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
-    """Validates the category tables and returns the number of values that nodes can read."""
+    """Validates the category tables and returns the width of the expanded input matrix."""
     width = 2 * columns + 1
     for name, table in arrays.items():
         if name.startswith(CHOICES):
             if not 0 <= int(name.removeprefix(CHOICES)) < columns or table.ndim != 2:
-                raise DamagedData("a category table does not match its columns")
+                raise DamagedData("a category table does not match the model's columns")
             width += table.shape[1]
     return width
 

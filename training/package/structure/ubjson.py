@@ -41,7 +41,7 @@ class _UbjsonParser:
 
     def value(self, marker: bytes, depth: int) -> Any:
         if depth > _MAX_DEPTH:
-            raise DamagedData(f"it is nested deeper than {_MAX_DEPTH} levels")
+            raise DamagedData(f"the data is nested deeper than {_MAX_DEPTH} levels")
         if marker in _NUMBERS:
             return self._number(marker)
         if marker in _LITERALS:
@@ -56,7 +56,7 @@ class _UbjsonParser:
 
     def _take(self, size: int) -> bytes:
         if not 0 <= size <= self.left:
-            raise DamagedData(f"it is truncated: {size} bytes needed, {self.left} left")
+            raise DamagedData(f"the file is truncated: {size} bytes needed, {self.left} left")
         self._offset += size
         return self._content[self._offset - size : self._offset]
 

@@ -181,7 +181,7 @@ def _split_pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
 
 
 def lightgbm_text(model: Any) -> str:
-    """Returns the model text of a LightGBM estimator or booster, up to its best round."""
+    """Serializes a LightGBM estimator or booster to a string, truncated at its best round."""
     return str(getattr(model, "booster_", model).model_to_string())
 
 
@@ -233,7 +233,8 @@ def _pandas_categories(
         for index in xgboost_files.category_splits(learner) - stored.keys():
             if (name := _input_name(reader, index)) and learner.get("feature_names"):
                 raise BadInput(
-                    f"the model splits {name} by category, but does not store the category names",
+                    f"the model treats column {name} as categorical, but does not store the "
+                    "category names",
                     "Fit it on pandas categories with XGBoost 3.1 or later, which saves their "
                     "names.",
                 )
@@ -290,7 +291,7 @@ def _convert_encoder_input(
 def _convert_plain_input(
     column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
-    """Converts a column for which the estimator stores no categories."""
+    """Converts a non-categorical column to the type that the estimator expects."""
     dtype = rows.dtype(column)
     if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
         return as_numbers(column, rows), None
@@ -331,7 +332,7 @@ def _reads_numbers(reader: InputStep) -> bool:
 def _passes_none_downstream(
     column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
 ) -> bool:
-    """Whether None or "None" passed through custom code to a later step during training."""
+    """Whether a step after custom code was fitted on None or "None" in this column."""
     downstream = [reader for reader in downstream_readers(readers) if column.name in reader.names]
     texts = {str(each) for each in encoder_categories(downstream).get(column.name, ())}
     is_category = "None" in texts and "nan" not in texts and "None" not in rows.distinct(column)

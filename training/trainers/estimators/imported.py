@@ -111,21 +111,22 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
 
 
 def _check_method(method: str, dataset: Dataset) -> None:
-    """Raises BadInput if a non-classifier family imports a method other than ``predict``."""
+    """Raises BadInput if a non-classifier's MLflow prediction method is not ``predict``."""
     if method != "predict" and dataset.answer.kind not in ("probability", "classes"):
         raise BadInput(
-            f"MLflow calls the model's {method}, but the family's answer is {dataset.answer.kind}",
+            f"MLflow calls the model's {method} method, but the family's output kind is "
+            f"{dataset.answer.kind}",
             "Set answer= in model.py to 'probability' or 'classes', or log the model with "
             "pyfunc_predict_fn='predict'.",
         )
 
 
 def _check_integers(
-    estimator: Any, dataset: Dataset, usage: EstimatorUsage, logged: MlflowSettings
+    estimator: Any, dataset: Dataset, usage: EstimatorUsage, mlflow_settings: MlflowSettings
 ) -> None:
     """Raises BadInput if passing floats for MLflow integer columns changes the predictions."""
     rows = dataset.frame("validate")
-    integers = [name for name in rows if logged.types.get(name) in ("integer", "long")]
+    integers = [name for name in rows if mlflow_settings.types.get(name) in ("integer", "long")]
     floats = [name for name in integers if name not in usage.forms and rows[name].dtype.kind == "f"]
     rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
     if not floats or rows.empty:
@@ -167,7 +168,7 @@ def _select_numeric(dataset: Dataset, count: int | None) -> Dataset:
     if count not in (None, len(columns)) or not columns:
         column_names = ", ".join(column.name for column in columns)
         raise BadInput(
-            f"the model reads {count or 'its'} columns without names, but the family has "
+            f"the model reads {count or 'its'} columns by position, but the family has "
             f"{len(columns)} numeric columns: {column_names}",
             "Fit the model on a data frame, or declare its columns in model.py in training order.",
         )
@@ -211,7 +212,7 @@ def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) ->
     classes = getattr(estimator, "classes_", ())
     if any(np.ndim(each) for each in classes):
         raise BadInput(
-            "the model predicts several labels, but the family has one",
+            "the model predicts several labels, but the family defines only one",
             "Wrap the model in a custom class that returns one label (see custom_model).",
         )
     return [each.item() if isinstance(each, np.generic) else each for each in classes]
@@ -220,7 +221,7 @@ def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) ->
 def _to_native_model(
     model: Any, library: str, dataset: Dataset, options: ImportOptions, classes: Sequence[Any]
 ) -> FittedModel:
-    """Converts to the library's native format, which serves faster and has exact explanations."""
+    """Converts a booster to its native format, for faster serving and exact explanations."""
     with TemporaryDirectory() as folder:
         if library == "lightgbm":
             file = Path(folder, "model.txt")

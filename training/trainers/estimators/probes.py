@@ -34,7 +34,7 @@ class ProbedColumn:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Probe:
-    """A labeled set of test rows. If ``is_extreme`` is set, the estimator may reject them."""
+    """A named set of test rows. If ``is_extreme`` is set, the estimator may reject the rows."""
 
     about: str
     rows: Any

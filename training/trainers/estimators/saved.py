@@ -85,7 +85,7 @@ def _select_text_column(dataset: Dataset) -> Dataset:
     texts = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
     if len(texts) != 1:
         names = ", ".join(column.name for column in texts) or "none"
-        message = f"the model reads one text column, but the family has {names}"
+        message = f"the model expects exactly one text column, but the family has {names}"
         raise BadInput(message, "Declare the model's text column with columns= in model.py.")
     return replace(dataset, inputs=texts)
 

@@ -53,7 +53,7 @@ class _ColumnProbe:
     name: str
 
     def answers(self, values: Sequence[Any], *, is_respelled: bool) -> Floats:
-        """Returns one row of predictions per value. Raises NoAnswer."""
+        """Returns one row of predictions per test value. Raises NoAnswer on failure."""
         reference, column = self.reference, pd.Series(values)
         if is_respelled:
             forms = {n: form for n, form in reference.about["forms"].items() if n != self.name}
@@ -108,14 +108,14 @@ def input_format_remarks(
         probe = _ColumnProbe(reference, rows, name)
         with suppress(NoAnswer):
             recognized = probe.known(values, _dummy_values(dtype))
-            if spelling := _find_better_format(probe, dtype, values, recognized):
-                fixes[name] = spelling
+            if value_format := _find_better_format(probe, dtype, values, recognized):
+                fixes[name] = value_format
             elif not recognized:
                 ignored.append(name)
     if fixes:
         raise BadInput(
-            f"the model ignores values of {join_names(fixes)} in the family's format, but "
-            "recognizes them in a different format",
+            f"the model ignores values of {join_names(fixes)} because it expects a different "
+            "format than the family provides",
             _columns_hint(dataset.inputs, fixes),
         )
     if ignored:
@@ -124,7 +124,7 @@ def input_format_remarks(
             "predictions; check that the values are formatted as in its training data"
         )
     if skipped:
-        yield f"the model is too slow to check whether it responds to {join_names(skipped)}"
+        yield f"timed out before checking whether the model responds to {join_names(skipped)}"
 
 
 def _sample_values(values: pa.Array) -> list[Any]:
@@ -145,11 +145,11 @@ def _find_better_format(
 ) -> _ValueFormat | None:
     """Returns the conversion that yields the most recognized values, or None if none helps."""
     best, count, table = None, len(values), pa.table({"value": [*values, *_dummy_values(dtype)]})
-    for spelling in _candidate_formats(dtype):
+    for value_format in _candidate_formats(dtype):
         if len(recognized) == count:
             break
         converted = compute_column(
-            spelling.convert(Col("value")), {"value": dtype}, table
+            value_format.convert(Col("value")), {"value": dtype}, table
         ).to_pylist()
         if None in converted[:count] or (dtype != TEXT and len(set(converted[:count])) < count):
             continue
@@ -158,7 +158,7 @@ def _find_better_format(
             continue
         with suppress(NoAnswer):
             if (matches := probe.known(converted[:count], dummies, is_respelled=True)) > recognized:
-                best, recognized = spelling, matches
+                best, recognized = value_format, matches
     return best
 
 
@@ -174,10 +174,12 @@ def _candidate_formats(dtype: DType) -> Iterator[_ValueFormat]:
     flag = "{0}" if dtype == "bool" else "{0}.cast(bool)"
     yield _ValueFormat(f"{integer}.cast(str)", lambda x: x.cast(int).cast(str))
     yield _ValueFormat("{0}.cast(float).cast(str)", lambda x: x.cast(float).cast(str))
-    for yes, no in (("True", "False"), ("true", "false"), ("TRUE", "FALSE")):
-        source = f'when({flag}).then("{yes}").when(~{flag}).then("{no}").otherwise(None)'
+    for true_text, false_text in (("True", "False"), ("true", "false"), ("TRUE", "FALSE")):
+        source = (
+            f'when({flag}).then("{true_text}").when(~{flag}).then("{false_text}").otherwise(None)'
+        )
         if dtype != TEXT:
-            yield _ValueFormat(source, partial(_bool_to_string, yes, no))
+            yield _ValueFormat(source, partial(_bool_to_string, true_text, false_text))
     for width in _PADDING_WIDTHS if dtype != "bool" else ():
         yield _ValueFormat(
             f"when(({integer} >= 0) & ({integer} < {10**width}))"
@@ -190,9 +192,9 @@ def _candidate_formats(dtype: DType) -> Iterator[_ValueFormat]:
             yield _ValueFormat(f"{{0}}.cast({other})", partial(Expr.cast, to=other))
 
 
-def _bool_to_string(yes: str, no: str, column: Expr) -> Expr:
+def _bool_to_string(true_text: str, false_text: str, column: Expr) -> Expr:
     flag = column.cast(bool)
-    return when(flag).then(yes).when(~flag).then(no).otherwise(None)
+    return when(flag).then(true_text).when(~flag).then(false_text).otherwise(None)
 
 
 def _zero_pad(width: int, column: Expr) -> Expr:

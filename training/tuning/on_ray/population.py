@@ -55,7 +55,7 @@ def evolve(
 def search_member(
     config: Mapping[str, Any], task: SearchTask, ends: Sequence[int], models: Path
 ) -> None:
-    """Trains one generation of a member on a worker, reusing a saved result if there is one."""
+    """Trains a population member for one generation, or reuses its saved result."""
     meter, parent = new_meter(), tune.get_checkpoint()
     previous = _read_trial(Path(parent.path)) if parent else None
     generation = ends.index(previous.parameters["rounds"]) + 1 if previous else 0

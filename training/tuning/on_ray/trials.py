@@ -58,7 +58,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         return Searcher.FINISHED if self.is_over() else None
 
     def is_over(self) -> bool:
-        """Whether there are no more trials to start."""
+        """Whether all trials that will run have been started."""
         return self._is_finished or self.stop_all()
 
     def on_trial_result(self, trial_id: str, result: Mapping[str, Any]) -> None:
@@ -73,7 +73,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         if result is not None:
             self.on_trial_result(trial_id, result)
         trial = self._running.pop(trial_id)
-        trial = replace(trial, state=FAILED, reason="its process died") if error else trial
+        trial = replace(trial, state=FAILED, reason="the trial's process died") if error else trial
         if self.plan.method == "tpe" and not trial.fold:
             value, is_failed = {"value": trial.value}, trial.state == FAILED
             self._tpe.on_trial_complete(str(trial.number), value, error=is_failed)
