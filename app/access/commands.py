@@ -25,7 +25,7 @@ def login(
 ) -> None:
     """Sign in to a platform with single sign-on.
 
-    Opens a browser. On a machine without one, shows a code to enter on another device.
+    Opens a browser. If no browser is available, prints a code to enter on another device.
     """
     from tondo.app.access.login import address, sign_in
     from tondo.app.access.private_urls import is_secure_url
@@ -34,7 +34,7 @@ def login(
     with usage():
         url = address(url)
     if not is_secure_url(url):
-        note(f"Warning: {url} is not https. Others on the network can read your traffic.")
+        note(f"Warning: {url} does not use HTTPS. Others on the network can read your traffic.")
     user = sign_in(url, note, None if no_browser else _browser(), port)
     say(f"signed in to {url} as {user}")
 
@@ -54,7 +54,7 @@ def logout(
             sign_out(platform_url)
         say(f"signed out of {platform_url}")
     if not urls:
-        say("You are not signed in anywhere.")
+        say("You are not signed in to any platform.")
 
 
 def _browser() -> Callable[[str], object] | None:
@@ -66,6 +66,6 @@ def _browser() -> Callable[[str], object] | None:
     return _open
 
 
-def _open(page: str) -> None:
-    note(f"Sign in on the page that opens in your browser, or open it yourself:\n{page}")
-    webbrowser.open(page)
+def _open(url: str) -> None:
+    note(f"Sign in with your browser. If it does not open automatically, visit:\n{url}")
+    webbrowser.open(url)

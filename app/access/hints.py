@@ -1,4 +1,4 @@
-"""Adapts hints to the caller's role, so that they never suggest a forbidden command."""
+"""Rewrites error hints that suggest commands the caller has no permission to run."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 
-ASK_OPERATOR = "Ask an operator of the platform to fix this."
+ASK_OPERATOR = "Ask an operator to fix this."
 _COMMANDS = {
     Role.OPERATOR: (
         "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
@@ -48,10 +48,10 @@ def can_follow(who: Identity, text: str, project: str = "") -> bool:
 
 
 def hint_for(who: Identity, hint: str, project: str = "") -> str:
-    """Adapts a hint that suggests commands the caller may not run in ``project``.
+    """Rewrites an error hint to match the caller's permissions in ``project``.
 
-    The new hint says whom to ask. Operator-only steps are removed. Other steps are retained, so the
-    caller can forward them to a teammate.
+    If a suggested command requires a higher role, the hint tells the caller to ask someone with
+    that role. Operator-only steps are removed; other steps remain so they can be passed on.
     """
     if can_follow(who, hint, project):
         return hint

@@ -37,7 +37,7 @@ _LOGIN_HINT = "Sign in again: tondo login URL"
 
 
 def discover(issuer: str) -> Mapping[str, Any]:
-    """Fetches the provider's discovery document. Raises Unavailable."""
+    """Fetches the OpenID Connect discovery document. Raises Unavailable on failure."""
     document = _get_json(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
     if document.get("issuer") != issuer:
         raise Unavailable(
@@ -64,9 +64,9 @@ class ProviderKeys:
 
     def get(self, name: str | None) -> PyJWK | None:
         """Returns the key with this id, or None. Raises Unavailable if the lookup fails."""
-        is_known = name in self._keys
+        is_cached = name in self._keys
         # Callers whose key is already cached don't wait for another thread's refresh.
-        if self._needs_refresh(name) and self._refresh_lock.acquire(blocking=not is_known):
+        if self._needs_refresh(name) and self._refresh_lock.acquire(blocking=not is_cached):
             try:
                 if self._needs_refresh(name):
                     self._refresh()
@@ -80,8 +80,8 @@ class ProviderKeys:
     def _needs_refresh(self, key_id: str | None) -> bool:
         if self._refreshed_at is None:
             return True
-        wait = _KEY_TTL if key_id in self._keys else _MIN_REFRESH_INTERVAL
-        return not 0 <= self._clock.now() - self._refreshed_at < wait
+        refresh_interval = _KEY_TTL if key_id in self._keys else _MIN_REFRESH_INTERVAL
+        return not 0 <= self._clock.now() - self._refreshed_at < refresh_interval
 
     def _refresh(self) -> None:
         try:
@@ -92,7 +92,7 @@ class ProviderKeys:
 
 
 def fetch_signing_keys(issuer: str) -> Mapping[str | None, PyJWK]:
-    """Fetches a provider's signing keys, indexed by key id. Raises Unavailable."""
+    """Fetches a provider's signing keys, indexed by key id. Raises Unavailable on failure."""
     url = str(discover(issuer).get("jwks_uri"))
     try:
         keys = [
@@ -108,18 +108,18 @@ def fetch_signing_keys(issuer: str) -> Mapping[str | None, PyJWK]:
 
 def _get_json(url: str) -> Mapping[str, Any]:
     if not is_secure_url(url):
-        raise Unavailable(f"the provider URL {url} is not https", _HINT)
+        raise Unavailable(f"identity provider URL {url} must use https", _HINT)
     status, body = request_json(url, _HINT)
     if status != 200:
         raise Unavailable(f"{url} returned HTTP {status}", _HINT)
     return body
 
 
-_HINT = "Check sign_on.issuer, and that the provider can be reached from here."
+_HINT = "Check that sign_on.issuer is correct and that the identity provider is reachable."
 
 
 class TokenVerifier:
-    """Verifies tokens that one provider issued for any of the given audiences.
+    """Verifies an identity provider's tokens against a list of accepted audiences.
 
     A verified signature is cached for as long as the provider publishes the key.
     """
@@ -166,7 +166,7 @@ class TokenVerifier:
         now = self._clock.now() / SECOND
         not_before, expires_at = claims.get("nbf", now), claims["exp"]
         if not (isinstance(not_before, int | float) and isinstance(expires_at, int | float)):
-            raise Unauthorized("the token's validity period is not numeric", _LOGIN_HINT)
+            raise Unauthorized("the token's nbf and exp claims must be numeric", _LOGIN_HINT)
         # The comparisons are negated so that NaN is rejected.
         if not now < expires_at + _LEEWAY_SECONDS:
             raise Unauthorized("the token has expired", _LOGIN_HINT)

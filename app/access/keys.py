@@ -1,4 +1,4 @@
-"""API keys, which are shown once and stored as SHA-256 digests."""
+"""Creates and stores API keys. Only the SHA-256 digest of each secret is saved."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class KeyFile:
             return ()
         except (ValueError, TypeError, AttributeError) as error:
             raise DamagedData(
-                f"{self.path} is not a list of keys: {error}",
+                f"cannot parse API key file {self.path}: {error}",
                 "Restore it from a backup, or remove it and create new keys.",
             ) from None
         now = self.clock.now()
@@ -89,10 +89,11 @@ class KeyFile:
         role: str = "",
         projects: Sequence[str] = (),
     ) -> str:
-        """Creates a key and returns its secret, which is not stored.
+        """Creates an API key and returns its secret, which is not stored.
 
-        ``only`` restricts the key to some models, services and sources, and ``length`` is its
-        lifetime in µs. See ``Key`` for ``role`` and ``projects``. Raises BadInput or Conflict.
+        ``only`` restricts the key to matching models, feature services and sources. ``length`` is
+        the key's lifetime in µs. See ``Key`` for ``role`` and ``projects``. Raises BadInput for
+        invalid options and Conflict if the name is taken.
         """
         _validate_key_options(name, only, role, projects)
         secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
@@ -110,7 +111,7 @@ class KeyFile:
         return secret
 
     def revoke(self, name: str) -> None:
-        """Removes a key; replicas reject it within a second. Raises NotFound."""
+        """Revokes a key, effective within a second. Raises NotFound for an unknown name."""
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
             remaining = tuple(key for key in keys if key.name != name)
@@ -169,7 +170,8 @@ def _validate_key_options(
 ) -> None:
     if not _NAME.fullmatch(name):
         raise BadInput(
-            f"{name!r} is not a valid key name", "Use lower-case letters, digits, _ . and -."
+            f"{name!r} is not a valid key name",
+            "Use only lowercase letters, digits, underscores, periods and hyphens.",
         )
     for pattern in only:
         kind, _, name_pattern = pattern.partition("/")
@@ -182,16 +184,15 @@ def _validate_key_options(
         raise BadInput(f"unknown role {role!r}", did_you_mean(role, ROLES, "roles"))
     if projects and role == "operator":
         raise BadInput(
-            "the operator role applies to all projects", "Remove --project, or use --role owner."
+            "the operator role applies to all projects and cannot be scoped",
+            "Remove --project, or use --role owner.",
         )
     if projects and not role:
-        raise BadInput(
-            "a key limited to projects needs a role", f"Choose one of {', '.join(ROLES)}."
-        )
+        raise BadInput("a project-scoped key requires a role", f"Choose one of {', '.join(ROLES)}.")
     project = project_of_key(name)
     if project and (list(projects) != [project] if role else not only):
         raise BadInput(
-            f"the key {name} must be limited to project {project}",
+            f"key {name} must be limited to project {project}",
             f"Pass --only, or --role with --project {project}.",
         )
 

@@ -25,10 +25,10 @@ class Signature:
     def fits(self, content: bytes) -> bool:
         """Checks whether the signature is valid for ``content``."""
         try:
-            public = Ed25519PublicKey.from_public_bytes(
+            public_key = Ed25519PublicKey.from_public_bytes(
                 bytes.fromhex(validate_public_key(self.key)[8:])
             )
-            public.verify(bytes.fromhex(self.value), content)
+            public_key.verify(bytes.fromhex(self.value), content)
         except (BadInput, InvalidSignature, ValueError):
             return False
         return True
@@ -36,8 +36,8 @@ class Signature:
 
 def sign(path: Path, content: bytes) -> Signature:
     """Signs bytes with the private key at ``path``, created on first use (mode 0600)."""
-    private = _load_or_create_private_key(path)
-    return Signature(_format_public_key(private), private.sign(content).hex())
+    private_key = _load_or_create_private_key(path)
+    return Signature(_format_public_key(private_key), private_key.sign(content).hex())
 
 
 def installation_public_key(path: Path) -> str:
@@ -50,13 +50,13 @@ def validate_public_key(text: str) -> str:
     if not _KEY.fullmatch(text):
         raise BadInput(
             f"{text!r} is not a valid installation key",
-            "Use the key that tondo models export prints: ed25519: followed by 64 hex digits.",
+            "Use the key printed by `tondo models export` ('ed25519:' followed by 64 hex digits).",
         )
     return text
 
 
-def _format_public_key(private: Ed25519PrivateKey) -> str:
-    return f"ed25519:{private.public_key().public_bytes_raw().hex()}"
+def _format_public_key(private_key: Ed25519PrivateKey) -> str:
+    return f"ed25519:{private_key.public_key().public_bytes_raw().hex()}"
 
 
 def _load_or_create_private_key(path: Path) -> Ed25519PrivateKey:
@@ -67,7 +67,7 @@ def _load_or_create_private_key(path: Path) -> Ed25519PrivateKey:
         return Ed25519PrivateKey.from_private_bytes(bytes.fromhex(path.read_text()))
     except ValueError:
         raise DamagedData(
-            f"{path} is not a private key",
+            f"{path} does not contain a valid private key",
             "Restore it from a backup, or remove it to generate a new key. "
             "Other installations must then trust the new key.",
         ) from None

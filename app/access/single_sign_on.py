@@ -35,9 +35,9 @@ class SignOnSettings(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class SignedInUser:
-    """A signed-in user, with the groups that the provider lists for them.
+    """An authenticated user and their group memberships.
 
-    ``has_unlisted_groups`` means that the provider omitted their groups from the token.
+    ``has_unlisted_groups`` is true if the identity provider omitted the groups from the token.
     """
 
     name: str
@@ -84,13 +84,13 @@ class SingleSignOn:
         groups = [value] if isinstance(value, str) else value
         if not (isinstance(groups, list) and all(map(_is_valid_name, groups))):
             raise Unauthorized(
-                f"the claim {claim!r} in the token is not a list of groups",
+                f"token claim {claim!r} must be a list of groups",
                 "Set sign_on.groups_claim to the claim that lists the user's groups.",
             )
         return tuple(groups)
 
     def _omits_groups(self, claims: Mapping[str, Any]) -> bool:
-        """Checks whether the token omits the groups claim (Entra's group overage)."""
+        """Checks whether the groups claim was omitted, as Entra does for users in many groups."""
         claim, distributed_claims = self._settings.groups_claim, claims.get("_claim_names")
         is_distributed = isinstance(distributed_claims, Mapping) and claim in distributed_claims
         is_flagged = claim == "groups" and claims.get("hasgroups") in (True, "true")
@@ -102,7 +102,7 @@ def report_unlisted_groups(name: str, *, has_roles: bool) -> None:
 
     Logs a warning once if the user has directly assigned roles. Otherwise raises Unauthorized.
     """
-    message = f"the token for {name} omits their groups, so group roles cannot be granted"
+    message = f"cannot grant group roles to {name}: the token omits the user's groups"
     if not has_roles:
         raise Unauthorized(message, _UNLISTED_HINT)
     _warn_once(f"{message}. {_UNLISTED_HINT}")
@@ -117,7 +117,7 @@ def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
     """Returns the settings for ``tondo login``. Raises NotFound if no provider is configured."""
     if not settings.issuer:
         raise NotFound(
-            "this platform has no single sign-on",
+            "single sign-on is not enabled on this platform",
             "Use an API key. An operator can set sign_on.issuer to enable single sign-on.",
         )
     info: SignOnInfo = {

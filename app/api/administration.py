@@ -1,4 +1,4 @@
-"""Routes for signing in, and the OpenAPI document."""
+"""Routes for sign-in, the caller's identity and the OpenAPI document."""
 
 from __future__ import annotations
 

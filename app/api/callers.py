@@ -56,14 +56,14 @@ class Callers:
     def by_sign_on(self, authorization: str) -> Identity:
         """Authenticates a single sign-on token, contacting the provider if necessary.
 
-        Raises Unauthorized and Unavailable.
+        Raises Unauthorized if the token is invalid, and Unavailable if the provider is unreachable.
         """
         assert self._sign_on is not None
         user = self._sign_on.person(_bearer_token(authorization))
         if set(user.name) & set(":/ ") or user.name in _RESERVED_NAMES:
             raise Unauthorized(
-                f"{user.name!r} could be mistaken for a group, a key or the platform itself",
-                "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
+                f"user name {user.name!r} is reserved or contains a colon, slash or space",
+                "Set sign_on.name_claim to a claim that contains an email address or user name.",
             )
         groups = tuple(user.groups)
         roles = self._roles(user.name, groups)
@@ -104,7 +104,7 @@ class Callers:
 
 
 def roles_of(names: Collection[str], projects: Mapping[str, ProjectSpec]) -> dict[str, Role]:
-    """Returns the highest role that any of ``names`` has in each project."""
+    """Maps each project to the highest role granted to any user or group in ``names``."""
     project_roles = {
         project: [ROLES[role] for name, role in spec.members.items() if name in names]
         for project, spec in projects.items()
@@ -121,4 +121,4 @@ def _split_names(names: str) -> set[str]:
     return {name.strip() for name in names.split(",") if name.strip()}
 
 
-_HINT = "Send Authorization: Bearer <key>. An owner of your project can give you one."
+_HINT = "Send the header Authorization: Bearer <key>. Ask a project owner for an API key."

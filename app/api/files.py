@@ -27,7 +27,7 @@ async def send(
     platform: PlatformDep,
     who: Caller,
     request: Request,
-    name: Annotated[str, Query(description="File name; the extension sets the file type.")],
+    name: Annotated[str, Query(description="File name; its extension determines the format.")],
 ) -> UploadedFile:
     """Uploads the request body as a new file and returns the file's id."""
     body = await request.body()

@@ -52,16 +52,19 @@ class JobIdResolver:
             raise NotFound(f'Job "{name}" not found', _LIST_HINT)
         if len(matches) > 1 and not self.who.may(Role.VIEWER, EVERYWHERE):
             hint = f"Use one of these ids: {', '.join(job.full_id for job in matches)}"
-            raise BadInput(f'several of your projects have a job "{name}"', hint)
+            raise BadInput(f'job id "{name}" is ambiguous: it exists in several projects', hint)
         return matches[0]
 
     def for_new_job(self, id: str, project: str) -> str:
-        """Returns the Ray id for a new job. Raises BadInput if a visible job has this id."""
+        """Returns the Ray id to use for a new job.
+
+        Raises BadInput if ``id`` is reserved or already used by a job that the caller can see.
+        """
         if id.startswith(job_of("")):
             hint = "Choose another id."
             raise BadInput(f"ids that start with {job_of('')} are reserved for training runs", hint)
         if self._find_visible(id, [*self.who.roles, project]):
-            hint = "Choose another id, or omit it to generate one."
+            hint = "Choose a different job id, or omit the id to have one generated."
             raise BadInput(f'a job with the id "{id}" already exists', hint)
         if self.who.may(Role.OPERATOR, EVERYWHERE):  # they can see every job, so the id is free
             return id

@@ -61,7 +61,7 @@ class ApiReplica:
         threading.Thread(target=scrape_loop, name="tondo:metrics", daemon=True).start()
 
     def __serve_build_asgi_app__(self) -> object:
-        """The application that Serve mounts."""
+        """Returns the ASGI application for Ray Serve to mount."""
         return self._app
 
 

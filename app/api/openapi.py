@@ -17,9 +17,9 @@ Route = tuple[str, str]
 def with_result_schemas(
     document: dict[str, Any], responses: Mapping[Route, Any], work_results: Mapping[Route, Any]
 ) -> dict[str, Any]:
-    """Returns a copy of the document with schemas for the ``responses``.
+    """Returns a copy of an OpenAPI document with response schemas added.
 
-    A route that starts background work also gets ``x-result``, the schema of that work's result.
+    For routes that start a background operation, ``x-result`` describes the operation's result.
     """
     types = dict.fromkeys([*responses.values(), *work_results.values()])
     schemas, definitions = TypeAdapter.json_schemas(
@@ -29,7 +29,7 @@ def with_result_schemas(
     document = deepcopy(document)
     components, paths = document["components"]["schemas"], document["paths"]
     if clashes := sorted(components.keys() & definitions["$defs"].keys()):
-        raise TypeError(f"schema names are used by both a request and a result: {clashes}")
+        raise TypeError(f"request and result schemas have conflicting names: {clashes}")
     components.update(definitions["$defs"])
     for (method, path), result in responses.items():
         content = {"application/json": {"schema": schemas[result, "serialization"]}}

@@ -75,7 +75,7 @@ def _audit_failure(request: Request, error: Exception, public_error: Exception) 
 
 
 def _is_possible_denial(request: Request, error: Exception) -> bool:
-    """Checks whether a 404 could be a disguised access denial.
+    """Checks whether a 404 response may be masking a permission error.
 
     Some routes do their own access checks and report other projects' resources as not found.
     """
@@ -117,9 +117,9 @@ def _translate_error(request: Request, error: Exception) -> Exception:
         if error.status_code == 404:
             message = f"route {request.method} {path} not found"
             return NotFound(message, f"See {PREFIX}/v1/openapi.json.")
-        return BadInput(f"the request cannot be read: {error.detail}", "Send a valid JSON body.")
+        return BadInput(f"cannot parse the request: {error.detail}", "Send a valid JSON body.")
     if isinstance(error, ValidationError):  # from a console form
-        return BadInput(str(error.errors()[0]["msg"]), "Use the buttons on the page.")
+        return BadInput(str(error.errors()[0]["msg"]), "Reload the page and submit the form again.")
     return sanitize_error(error)
 
 

@@ -142,7 +142,7 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
 def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[str, Any]:
     """Adds the submitter's identity to a job's environment variables.
 
-    Addresses that the job sets explicitly take precedence.
+    Address variables that the job sets explicitly are not overridden.
     """
     environment = _without_identity(job.get("runtime_env"))
     variables = {**identity, **environment.get("env_vars", {})}
@@ -229,7 +229,7 @@ def stop(platform: PlatformDep, who: Caller, job: JobName) -> Response:
         response = _forward_change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
         result: StoppedRayJob = orjson.loads(response.body)
         if result.get("stopped") is False:
-            attempt.outcome, attempt.reason = FAILED, "the job had already ended"
+            attempt.outcome, attempt.reason = FAILED, "the job had already finished"
     return response
 
 
@@ -324,5 +324,5 @@ def _forward(platform: Platform, method: str, path: str, body: bytes = b"") -> R
 
 def _cluster(platform: Platform) -> Cluster:
     cluster = platform.cluster()
-    assert cluster is not None, "this API runs on the cluster"
+    assert cluster is not None, "the jobs API requires a running cluster"
     return cluster

@@ -25,7 +25,10 @@ class Refusals:
         self._buffer.add(refusal)
 
     def unauthenticated_actor(self, authorization: str) -> str:
-        """Returns the actor for an unauthenticated request: an expired key or ``unknown``."""
+        """Returns the actor to log for an unauthenticated request.
+
+        This is the key's name if the request used an expired API key, otherwise ``unknown``.
+        """
         return self._keys.actor(authorization.encode(errors="replace"))
 
     def write(self) -> None:

@@ -58,7 +58,7 @@ _OVERRIDES = {
 
 
 def all_operations() -> list[tuple[ApiArea, AnyOperation]]:
-    """Returns every operation with its area."""
+    """Returns every operation, paired with the ``ApiArea`` that it belongs to."""
     return [
         (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
         for module, area in _MODULES.items()

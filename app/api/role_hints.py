@@ -23,10 +23,12 @@ def add_role_hint(
         authorize_code_upload(settings, who, None)
     elif route in _OPTIONAL_CODE_UPLOAD_ROUTES:
         upload_requires_owner = settings.training.sent_code == "on"
-        actions = "Sending code or promoting" if upload_requires_owner else "Promoting"
-        error.hint += f" {actions} needs the owner role."
+        actions = (
+            "Uploading code or promoting a model" if upload_requires_owner else "Promoting a model"
+        )
+        error.hint += f" {actions} requires the owner role."
     elif route == ("POST", "/apply"):
         error.hint += (
-            " Changing the project, or its deployments, chains, experiments, rules or schedules,"
-            " needs the owner role."
+            " The owner role is required to change the project or its deployments, chains,"
+            " experiments, rules or schedules."
         )

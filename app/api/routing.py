@@ -1,7 +1,8 @@
 """Declares control API routes with their required roles.
 
-A route whose path names a resource, such as ``{deployment}``, requires the role in that resource's
-project. Other routes require it in all projects, unless they filter their own results.
+If a route's path references a resource, such as ``{deployment}``, the caller needs the role in that
+resource's project. Other routes require the role in all projects, unless they filter their results
+by project.
 """
 
 from __future__ import annotations
@@ -139,7 +140,9 @@ def _build_handler(operation: AnyOperation) -> Callable[..., Any]:
     parameters = [
         Parameter(n, Parameter.KEYWORD_ONLY, annotation=kind) for n, kind in dependencies.items()
     ]
-    parameters += [_route_parameter(part, operation.path) for part in operation.parts.values()]
+    parameters += [
+        _route_parameter(parameter, operation.path) for parameter in operation.parts.values()
+    ]
     return_type = (
         StartedWork if operation.is_long_running else operation.signature.return_annotation
     )

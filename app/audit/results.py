@@ -22,7 +22,7 @@ class AuditLogEntry(AuditedAction):
 
 
 class ProjectAuditEntry(AuditLogEntry):
-    """An audit log entry with the resource's project at the time (empty if unknown)."""
+    """An audit log entry with the project that then owned the resource (empty if unknown)."""
 
     project: str
 

@@ -58,5 +58,8 @@ def _visible_changes(platform: Platform, who: Identity, since: str, limit: int) 
 
 
 def _is_refusal(row: WatchedChange) -> bool:
-    """Checks whether an entry is a rejected request, which could mention any project."""
+    """Checks whether an audit entry records a rejected request.
+
+    Such entries may mention resources in any project.
+    """
     return row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/")

@@ -17,46 +17,46 @@ _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 
 
 def bare_number_warnings(
-    spec: Any, readable: Any, path: tuple[str | int, ...] = ()
+    spec: Any, formatted: Any, path: tuple[str | int, ...] = ()
 ) -> Iterator[tuple[tuple[str | int, ...], str]]:
     """Yields the path and a warning for each valid duration that has no unit."""
-    if isinstance(spec, Mapping) and isinstance(readable, Mapping):
+    if isinstance(spec, Mapping) and isinstance(formatted, Mapping):
         for name, value in spec.items():
-            yield from bare_number_warnings(value, readable.get(name), (*path, name))
-    elif isinstance(spec, list) and isinstance(readable, list):
-        for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
+            yield from bare_number_warnings(value, formatted.get(name), (*path, name))
+    elif isinstance(spec, list) and isinstance(formatted, list):
+        for index, (value, text) in enumerate(zip(spec, formatted, strict=False)):
             yield from bare_number_warnings(value, text, (*path, index))
-    elif _DURATION.fullmatch(str(readable)):
+    elif _DURATION.fullmatch(str(formatted)):
         number = spec.meaning if isinstance(spec, Unquoted) else spec
         if isinstance(number, int | float) and number and number is not True:
-            yield path, _bare_number_warning(int(number), readable)
+            yield path, _bare_number_warning(int(number), formatted)
 
 
-def _bare_number_warning(number: int, readable: str) -> str:
+def _bare_number_warning(number: int, duration: str) -> str:
     reason = "because a bare number means microseconds"
     if is_round_in_another_unit(number):
-        return f"is only {readable}, {reason}. {duration_hint(number, as_text=True)}"
-    return f"is {readable}, {reason}. Add the unit: {readable}, {number}ms or {number}s."
+        return f"is only {duration}, {reason}. {duration_hint(number, as_text=True)}"
+    return f"is {duration}, {reason}. Add the unit: {duration}, {number}ms or {number}s."
 
 
-def check_bare_numbers(path: str, spec: Any, readable: Any) -> None:
+def check_bare_numbers(path: str, spec: Any, formatted: Any) -> None:
     """Raises BadInput for a number such as ``every: 300``, which would be read as microseconds.
 
-    ``readable`` is a copy of the spec with durations and timestamps formatted as strings. It is
+    ``formatted`` is a copy of the spec with durations and timestamps formatted as strings. It is
     used to identify the fields to check.
     """
-    if isinstance(spec, Mapping) and isinstance(readable, Mapping):
+    if isinstance(spec, Mapping) and isinstance(formatted, Mapping):
         for name, value in spec.items():
-            check_bare_numbers(f"{path}.{name}", value, readable.get(name))
-    elif isinstance(spec, list | tuple) and isinstance(readable, list):
-        for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
+            check_bare_numbers(f"{path}.{name}", value, formatted.get(name))
+    elif isinstance(spec, list | tuple) and isinstance(formatted, list):
+        for index, (value, text) in enumerate(zip(spec, formatted, strict=False)):
             check_bare_numbers(f"{path}.{index}", value, text)
-    elif isinstance(spec, int | float) and isinstance(readable, str) and not is_duration(spec):
+    elif isinstance(spec, int | float) and isinstance(formatted, str) and not is_duration(spec):
         number = int(spec)
-        if _DURATION.fullmatch(readable) and (0 < number < MILLISECOND or lacks_unit(number)):
+        if _DURATION.fullmatch(formatted) and (0 < number < MILLISECOND or lacks_unit(number)):
             raise BadInput(
-                f"{path}: {number} has no unit, and as microseconds it is only {readable}",
+                f"{path}: {number} has no unit and would be read as microseconds ({formatted})",
                 duration_hint(number, as_text=True),
             )
-        if _TIME.fullmatch(readable):
+        if _TIME.fullmatch(formatted):
             check_microseconds(number)

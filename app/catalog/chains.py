@@ -40,23 +40,25 @@ def chain_policies(resources: Collection[Resource]) -> Iterator[ServingPolicy]:
 
 def check_chains(resources: Collection[Resource]) -> None:
     """Raises DefinitionError if a chain's name is taken or its models cannot be combined."""
-    deployed = served_models(resources)
+    deployments = served_models(resources)
     families = {each.name: each for each in resources if each.kind == "ModelFamily"}
-    name_owners = families | deployed
+    name_owners = families | deployments
     for chain in (each for each in resources if each.kind == "Chain"):
         name = chain.spec["model"] or chain.name
         if name in name_owners:
-            message = f"{chain.address}: {name} is already the name of {name_owners[name].address}"
+            message = f"{chain.address}: name {name} is already used by {name_owners[name].address}"
             raise DefinitionError(message, "Rename the chain, or set its model field.")
         name_owners = {**name_owners, name: chain}
         for part in chain.spec["parts"]:
-            if part["model"] not in deployed:
-                message = f"{chain.address}: no deployment serves its part {part['model']!r}"
-                raise DefinitionError(message, did_you_mean(part["model"], deployed, "models"))
-            family = families.get(deployed[part["model"]].spec["family"])
+            if part["model"] not in deployments:
+                message = f"{chain.address}: no deployment serves model {part['model']!r}"
+                raise DefinitionError(message, did_you_mean(part["model"], deployments, "models"))
+            family = families.get(deployments[part["model"]].spec["family"])
             if chain.spec["weights"] and family and family.spec.get("answer"):
-                message = f"{chain.address}: {part['name']} outputs {family.spec['answer']}"
-                raise DefinitionError(message, "Only scalars can be averaged. Remove weights.")
+                message = f"{chain.address}: part {part['name']} outputs {family.spec['answer']}"
+                raise DefinitionError(
+                    message, "Only scalar outputs can be averaged. Remove the weights field."
+                )
 
 
 def is_part_of(other: Resource, resource: Resource) -> bool:

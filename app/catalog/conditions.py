@@ -62,14 +62,14 @@ def evaluate(
         result = evaluator.evaluate_boolean(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
         reason = getattr(error, "msg", error)
-        raise BadInput(f"{condition!r} is not a condition: {reason}", _EXAMPLE) from None
+        raise BadInput(f"{condition!r} is not a valid condition: {reason}", _EXAMPLE) from None
     except (MemoryError, RecursionError):
         raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
     return ConditionResult(result is True, evaluator.values)
 
 
 def check(condition: str, examples: Facts, choices: Choices) -> None:
-    """Raises BadInput if the condition is too long or cannot be evaluated on the example facts."""
+    """Validates a condition's length and evaluates it on sample values. Raises BadInput."""
     if len(condition) > MAX_CONDITION_LENGTH:
         raise BadInput(
             f"the condition has {len(condition)} characters; the limit is {MAX_CONDITION_LENGTH}"
@@ -92,7 +92,10 @@ class _Evaluator:
     values: dict[str, Any] = field(default_factory=dict)
 
     def evaluate_boolean(self, node: ast.expr) -> bool | None:
-        """Evaluates a node as a boolean. A group such as ``champion`` is true if it exists."""
+        """Evaluates a syntax node as a boolean.
+
+        A group of fields, such as ``champion``, evaluates to true if it exists.
+        """
         value = self._evaluate(node)
         is_group = isinstance(value, Mapping) and not isinstance(value, defaultdict)
         if isinstance(node, ast.Name) and (value is None or is_group):
@@ -153,7 +156,7 @@ class _Evaluator:
             )
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
-            raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARISON_HINT)
+            raise BadInput(f"unsupported comparison with {ast.unparse(right)!r}", _COMPARISON_HINT)
         return _compare(
             _COMPARISONS[type(op)], left_value, self._right_operand(left, left_value, right)
         )
@@ -166,15 +169,15 @@ class _Evaluator:
         for node, opposite in ((left, right), (right, left)):
             allowed = self.choices.get(ast.unparse(node))
             if allowed and isinstance(opposite, ast.Constant) and opposite.value not in allowed:
-                message = f"{ast.unparse(node)!r} is never {opposite.value!r}"
+                message = f"{opposite.value!r} is not a valid value for {ast.unparse(node)!r}"
                 raise BadInput(message, did_you_mean(str(opposite.value), allowed, "values"))
         return right_value
 
     def _evaluate_scalar(self, node: ast.expr) -> Any:
-        """Evaluates a node to a scalar. Raises BadInput for a group."""
+        """Evaluates a node to a scalar. Raises BadInput if the node refers to a group of fields."""
         value = self._evaluate(node)
         if isinstance(value, Mapping):
-            message = f"{ast.unparse(node)!r} is a group, which cannot be compared"
+            message = f"cannot compare {ast.unparse(node)!r}: it is a group of fields"
             raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE}")
         return value
 
@@ -182,9 +185,7 @@ class _Evaluator:
         """Returns ``value`` after checking that it is None or has the expected type."""
         if value is None or _type_name(value) == kind:
             return value
-        raise BadInput(
-            f"{ast.unparse(node)!r} is {_type_name(value)}, but should be {kind}", _EXAMPLE
-        )
+        raise BadInput(f"{ast.unparse(node)!r} must be {kind}, got {_type_name(value)}", _EXAMPLE)
 
 
 def _apply_arithmetic(op: ast.operator, left: float, right: float) -> float | None:

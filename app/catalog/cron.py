@@ -29,7 +29,7 @@ def check_cron(cron: str) -> None:
             raise CronSimError(f"expected {_FIELD_COUNT} fields, got {len(cron.split())}")
         next(CronSim(cron, _EPOCH))
     except CronSimError as error:
-        raise BadInput(f"{cron!r} is not a cron expression: {error}", _EXAMPLE) from None
+        raise BadInput(f"{cron!r} is not a valid cron expression: {error}", _EXAMPLE) from None
     except StopIteration:
         raise BadInput(f"{cron!r} specifies a date that does not exist", _EXAMPLE) from None
 
@@ -43,7 +43,7 @@ def check_zone(zone: str) -> None:
         ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise BadInput(
-            f"{zone!r} is not a time zone", "Use a name such as America/New_York."
+            f"unknown time zone {zone!r}", "Use a name such as America/New_York."
         ) from None
 
 

@@ -28,7 +28,7 @@ def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
 
 
 def _dependency_order(resource: Resource) -> tuple[bool, int]:
-    """Returns a sort key that orders joined sources and their consumers after the joined views."""
+    """Returns a sort key by kind, placing sources with joins after the views that they join."""
     order = {"Entity": 0, "Source": 1, "FeatureView": 2, "RequestView": 3, "FeatureService": 4}
     definition, rank = resource.definition, order[resource.kind]
     source = definition.source if isinstance(definition, FeatureView) else definition
@@ -41,9 +41,10 @@ def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
 
 
 def library_of(resources: Iterable[Resource], replaced: Iterable[Resource] = ()) -> Library:
-    """Builds a library from the resources. Raises DefinitionError if two definitions conflict.
+    """Builds a feature library from catalog resources.
 
-    ``replaced`` supplies the earlier versions of views.
+    ``replaced`` supplies earlier versions of feature views. Raises DefinitionError if two
+    definitions conflict.
     """
     return Library.from_definitions(definitions_in(resources), views_in(replaced))
 

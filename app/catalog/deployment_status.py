@@ -1,4 +1,4 @@
-"""A deployment's rollout state, which the control loop stores in its status between steps."""
+"""A deployment's rollout state, persisted in its status between control loop steps."""
 
 from __future__ import annotations
 
@@ -183,11 +183,15 @@ def status_of(progress: RolloutProgress, now: int, previous: Status) -> Status:
                 "Apart", progress.apart == DEDICATED_REPLICAS_READY, "Replicas", progress.apart
             )
         )
-    timestamped = [condition.since(previous, now) for condition in conditions]
+    updated_conditions = [condition.since(previous, now) for condition in conditions]
     old_serving = previous.condition("Serving")
     if progress.outage and old_serving is not None and not old_serving.status:
-        timestamped[1] = replace(timestamped[1], at=old_serving.at)  # an outage lasts across phases
-    return Status(progress.generation, phase, tuple(timestamped), _serialize_progress(progress))
+        updated_conditions[1] = replace(
+            updated_conditions[1], at=old_serving.at
+        )  # an outage lasts across phases
+    return Status(
+        progress.generation, phase, tuple(updated_conditions), _serialize_progress(progress)
+    )
 
 
 def _serving_message(progress: RolloutProgress) -> str:

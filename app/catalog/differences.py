@@ -63,7 +63,7 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
 def changed_fields(
     changes: Iterable[ResourceChange], before: Iterable[Resource], after: Iterable[Resource]
 ) -> list[ResourceDiff]:
-    """Returns a plan's changes, each with its changed fields and nested definitions."""
+    """Annotates each planned change with the fields and nested definitions that differ."""
     old, new = ({resource.address: resource for resource in side} for side in (before, after))
     new = {address: with_default_slo(each, old.get(address)) for address, each in new.items()}
     changed: list[ResourceDiff] = []
@@ -109,8 +109,8 @@ def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
 def _flatten(path: str, value: Any) -> Iterator[tuple[str, Any]]:
     """Flattens nested mappings into (dotted path, value) pairs."""
     if isinstance(value, Mapping):
-        for name, inner in value.items():
-            yield from _flatten(f"{path}.{name}", inner)
+        for name, child in value.items():
+            yield from _flatten(f"{path}.{name}", child)
     else:
         yield path, _display_value(value)
 
@@ -140,7 +140,7 @@ def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
 
 
 def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
-    """Formats differences for a terminal: one line each, or three for long values."""
+    """Formats field differences for the terminal, splitting long values over three lines."""
     return [
         line
         for each in fields

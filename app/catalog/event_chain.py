@@ -99,12 +99,14 @@ def verify(db: Connection) -> ChainVerification:
     if not _is_chained(db):
         return ChainVerification(db.execute("SELECT count(*) FROM events").fetchone()[0], None)
     count = verify_chain(map(_parse_entry, db.execute(f"{_SELECT_EVENTS} ORDER BY position")))
-    last = db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'events'").fetchone()
-    if last is not None and last[0] != count:
-        raise DamagedData(f"the audit log ends after entry {count} of {last[0]}", _RESTORE_HINT)
-    recorded, stored = _recorded_digests(db), _digests(db)
-    for address in sorted(recorded.keys() | stored.keys()):
-        if recorded.get(address) != stored.get(address):
+    sequence_row = db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'events'").fetchone()
+    if sequence_row is not None and sequence_row[0] != count:
+        raise DamagedData(
+            f"the audit log is truncated after entry {count} of {sequence_row[0]}", _RESTORE_HINT
+        )
+    expected_digests, actual_digests = _recorded_digests(db), _digests(db)
+    for address in sorted(expected_digests.keys() | actual_digests.keys()):
+        if expected_digests.get(address) != actual_digests.get(address):
             raise DamagedData(f"{address} does not match the audit log", _RESTORE_HINT)
     seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
     return ChainVerification(count, seal[0] or 0)

@@ -37,7 +37,7 @@ class ExperimentState:
     assigned: str = ""
 
     def shares(self, spec: ExperimentSpec) -> list[tuple[int, tuple[float, ...]]]:
-        """Returns the history of the arms' traffic fractions as (start time, fractions) pairs."""
+        """Returns the traffic split history as (start time, fraction per arm) pairs."""
         return [(self.began, tuple(arm.share for arm in spec.arms)), *self.adapted]
 
 
@@ -72,24 +72,24 @@ def stored_experiment_state(status: Status) -> ExperimentState:
     """Reads an experiment's state from its status."""
     if not status.phase:
         return ExperimentState()
-    running, detail = status.condition(RUNNING), dict(status.detail)
+    running_condition, detail = status.condition(RUNNING), dict(status.detail)
     versions = tuple(Candidate(**each) for each in detail.pop("versions"))
-    adapted = tuple((since, tuple(shares)) for since, shares in detail.pop("adapted", ()))
+    split_history = tuple((since, tuple(shares)) for since, shares in detail.pop("adapted", ()))
     return ExperimentState(
         status.phase,
         status.observed_generation,
         versions,
         **detail,
-        message=running.message if running else "",
-        hint=running.hint if running else "",
-        adapted=adapted,
+        message=running_condition.message if running_condition else "",
+        hint=running_condition.hint if running_condition else "",
+        adapted=split_history,
     )
 
 
-def to_experiment_status(state: ExperimentState, before: Status, now: int) -> Status:
+def to_experiment_status(state: ExperimentState, previous_status: Status, now: int) -> Status:
     """Converts an experiment's state to a status with a Running condition."""
     phase = state.phase
-    running = Condition(RUNNING, phase == RUNNING, phase, state.message, hint=state.hint)
+    running_condition = Condition(RUNNING, phase == RUNNING, phase, state.message, hint=state.hint)
     detail: Mapping[str, Any] = {
         "versions": [asdict(each) for each in state.versions],
         "place": state.place,
@@ -98,11 +98,11 @@ def to_experiment_status(state: ExperimentState, before: Status, now: int) -> St
         "assigned": state.assigned,
         **({"adapted": state.adapted} if state.adapted else {}),
     }
-    return Status(state.generation, phase, (running.since(before, now),), detail)
+    return Status(state.generation, phase, (running_condition.since(previous_status, now),), detail)
 
 
 def is_experiment_on(other: Resource, resource: Resource) -> bool:
-    """Whether ``other`` is an experiment on the model that the deployment ``resource`` serves."""
+    """Whether ``other`` is an experiment on the model served by the given deployment."""
     if (other.kind, resource.kind) != ("Experiment", "Deployment"):
         return False
     return bool(DeploymentSpec.model_validate(resource.spec).served_as == other.spec["model"])

@@ -48,7 +48,7 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
 def earlier_generation(
     catalog: Catalog, kind: str, name: str, generation: int | None
 ) -> tuple[int, Resource]:
-    """Returns an earlier generation's number and the resource with that generation's spec.
+    """Returns an earlier generation of a resource as a (generation number, resource) pair.
 
     Defaults to the previous generation, or to the last generation of a deleted resource. Raises
     NotFound if the generation does not exist or was not retained.
@@ -67,8 +67,8 @@ def earlier_generation(
     if previous is None:
         available = ", ".join(str(n) for n, resource in generations.items() if resource is not None)
         raise NotFound(
-            f"generation {number} of {kind}/{name} was not retained: it was replaced by a release "
-            "that retained only feature definitions",
+            f"generation {number} of {kind}/{name} was not retained: older Tondo releases "
+            "stored history only for feature definitions",
             f"Available generations: {available or 'none'}.",
         )
     if current is None:
@@ -82,7 +82,11 @@ def earlier_generation(
 def _generations(
     events: Sequence[Event], current: StoredResource | None
 ) -> dict[int, Resource | None]:
-    """Maps generation numbers to resources since the last create event; None if not retained."""
+    """Maps each generation number to the resource as it was in that generation.
+
+    Only generations since the resource was last created are included. The value is None if that
+    generation was not retained.
+    """
     generations: dict[int, Resource | None] = {}
     latest = 0
     for event in events:

@@ -69,7 +69,7 @@ _REFERENCES: Mapping[str, Mapping[str, str]] = {
 class Names:
     """Resolves project-scoped names among the resources visible to ``caller``.
 
-    ``former`` are deleted and replaced resources, oldest first; see ``NameAllocator``.
+    ``former`` lists deleted and replaced resources, oldest first; see ``NameAllocator``.
     """
 
     def __init__(
@@ -83,18 +83,18 @@ class Names:
         self._stored: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
         for resource in filter(self.visibility.includes, self._resources):
             project = resource.project
-            for space, name in names_of(resource):
-                self._stored[space, name][project] = name
-                self._stored[space, without_prefix(project, name)].setdefault(project, name)
+            for namespace, name in names_of(resource):
+                self._stored[namespace, name][project] = name
+                self._stored[namespace, without_prefix(project, name)].setdefault(project, name)
 
     @cached_property
     def _allocator(self) -> NameAllocator:
         return NameAllocator(self._resources, self._former, self.visibility)
 
-    def own(self, project: str, space: str, name: str) -> str:
+    def own(self, project: str, namespace: str, name: str) -> str:
         """Returns the stored name for a project's ``name``, allocating it if it is new."""
-        stored = self.find_stored_name(project, space, name)
-        return stored or self._allocator.allocate(project, space, name)
+        stored = self.find_stored_name(project, namespace, name)
+        return stored or self._allocator.allocate(project, namespace, name)
 
     def chain_name(self, project: str, name: str) -> str:
         """Returns a chain's stored model name, which is also used for its prediction log."""
@@ -104,16 +104,19 @@ class Names:
             return stored
         return self._allocator.allocate(project, MODEL, stored or name, "Chain")
 
-    def find_stored_name(self, project: str, space: str, name: str) -> str | None:
+    def find_stored_name(self, project: str, namespace: str, name: str) -> str | None:
         """Returns the stored name for a project's ``name``, or None if it does not exist."""
-        return self._stored.get((space, name), {}).get(project)
+        return self._stored.get((namespace, name), {}).get(project)
 
-    def is_visible(self, space: str, name: str) -> bool:
+    def is_visible(self, namespace: str, name: str) -> bool:
         """Whether a stored name exists and the caller can see it."""
-        return name in self._stored.get((space, name), {}).values()
+        return name in self._stored.get((namespace, name), {}).values()
 
     def features(self, refs: str, project: str = "") -> str:
-        """Resolves a feature service name, or the views in ``view:feature,view@fingerprint:*``."""
+        """Resolves a feature selection to stored names.
+
+        ``refs`` is a feature service name or a list such as ``view:feature,view@fingerprint:*``.
+        """
         if ":" not in refs:
             return self.meant("FeatureService", refs, project)
         parts = (part.strip().partition(":") for part in refs.split(","))
@@ -126,11 +129,11 @@ class Names:
         name, colon, feature = ref.partition(":")
         if colon:
             return f"{self.meant(VIEW, name, project)}:{feature}"
-        local_name, spaces = name.partition("/")[2] or name, ("FeatureService", VIEW, "Source")
-        space = next((each for each in spaces if (each, local_name) in self._stored), "")
-        return self.meant(space, name, project) if space else ref
+        local_name, namespaces = name.partition("/")[2] or name, ("FeatureService", VIEW, "Source")
+        namespace = next((each for each in namespaces if (each, local_name) in self._stored), "")
+        return self.meant(namespace, name, project) if namespace else ref
 
-    def meant(self, space: str, ref: str, project: str = "") -> str:
+    def meant(self, target_namespace: str, ref: str, project: str = "") -> str:
         """Resolves ``name`` or ``project/name`` to its stored name, relative to ``project``.
 
         Views may be pinned as ``view@fingerprint``. An unknown unqualified name is returned
@@ -139,31 +142,38 @@ class Names:
         """
         if project == STORED:
             return ref
-        if space == VIEW and "@" in ref:
+        if target_namespace == VIEW and "@" in ref:
             view, _, fingerprint = ref.partition("@")
-            return f"{self.meant(space, view, project)}@{fingerprint}"
+            return f"{self.meant(target_namespace, view, project)}@{fingerprint}"
         owner, slash, name = ref.partition("/")
-        by_project = self._stored.get((space, name if slash else ref), {})
+        by_project = self._stored.get((target_namespace, name if slash else ref), {})
         if slash and owner not in by_project:
             if not self.visibility.has_role(Role.VIEWER, owner):
                 hint = "Check the name and make sure that you have access to the project."
                 raise NotFound(f'"{ref}" not found', hint)
             names = [
-                short
-                for (namespace, short), projects in self._stored.items()
-                if namespace == space and owner in projects
+                local_name
+                for (namespace, local_name), projects in self._stored.items()
+                if namespace == target_namespace and owner in projects
             ]
-            raise NotFound(f"project {owner!r} has no {name!r}", did_you_mean(name, names, "names"))
+            raise NotFound(
+                f"{name!r} not found in project {owner!r}", did_you_mean(name, names, "names")
+            )
         if slash or project in by_project:
             return by_project[owner if slash else project]
         if len(by_project) > 1:
-            options = " and ".join(f"{home}/{ref}" for home in sorted(by_project))
-            raise BadInput(f"{ref!r} could be {options}", "Use one of these names.")
+            options = " and ".join(
+                f"{candidate_project}/{ref}" for candidate_project in sorted(by_project)
+            )
+            raise BadInput(
+                f"name {ref!r} is ambiguous: it matches {options}",
+                "Use the project-qualified name.",
+            )
         return next(iter(by_project.values()), ref)
 
 
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
-    """Returns the feature views renamed to ``project/view``, as other projects refer to them."""
+    """Returns the feature views under their cross-project names, ``project/view``."""
     return [
         replace(view, name=f"{prefix_for(resource.project)}/{short_name(view.name)}")
         for resource in resources
@@ -234,7 +244,7 @@ def _referenced_names(resource: Resource) -> Iterator[str]:
 
 
 def _roles_in(resource: Resource) -> Iterator[str]:
-    """Yields a feature service's view roles, which request views can reference like views."""
+    """Yields the role names (view aliases) that a feature service defines."""
     service = resource.definition if resource.kind == "FeatureService" else None
     if isinstance(service, FeatureService):
         yield from (member.role for member in service.views if isinstance(member, ViewRole))
@@ -280,45 +290,47 @@ class _ResourceRenamer:
         spec = resource.spec if renamed == definition else {"definition": to_data(renamed)}
         return replace(resource, name=name, spec=spec)
 
-    def _stored_name(self, space: str, name: str) -> str:
-        return self.names.own(self.project, space, name)
+    def _stored_name(self, namespace: str, name: str) -> str:
+        return self.names.own(self.project, namespace, name)
 
-    def _shared_name(self, space: str, name: str) -> str:
-        """Resolves a table, stream or layer, which may be shared with any visible project."""
-        if stored := self.names.find_stored_name(self.project, space, name):
+    def _shared_name(self, namespace: str, name: str) -> str:
+        """Resolves a table, stream or layer name, which may belong to another visible project."""
+        if stored := self.names.find_stored_name(self.project, namespace, name):
             return stored
-        return name if self.names.is_visible(space, name) else self._stored_name(space, name)
+        return (
+            name if self.names.is_visible(namespace, name) else self._stored_name(namespace, name)
+        )
 
-    def _resolve(self, space: str, ref: str) -> str:
+    def _resolve(self, namespace: str, ref: str) -> str:
         """Resolves a reference to its stored name.
 
-        A caller who cannot see all projects gets the same error for a hidden name as for an unused
-        one. Accepting an unused name would tie the resource to the next project that uses it.
+        For callers with limited access, hidden and nonexistent names raise the same error.
+        Nonexistent names are rejected because another project could claim them later.
         """
-        if (self.project, space, ref) in self.together:
-            return self._stored_name(space, ref)
-        stored = self.names.meant(space, ref, self.project)
-        if self.names.visibility.is_complete or self.names.is_visible(space, stored):
+        if (self.project, namespace, ref) in self.together:
+            return self._stored_name(namespace, ref)
+        stored = self.names.meant(namespace, ref, self.project)
+        if self.names.visibility.is_complete or self.names.is_visible(namespace, stored):
             return stored
         if (self.project, ref) in self.accepted:
             return stored
         if prefix_of(ref) == prefix_for(self.project):
-            return self._stored_name(space, ref)
-        raise self._not_found_error(space, ref)
+            return self._stored_name(namespace, ref)
+        raise self._not_found_error(namespace, ref)
 
-    def _not_found_error(self, space: str, name: str) -> NotFound:
+    def _not_found_error(self, namespace: str, name: str) -> NotFound:
         return NotFound(
-            f'{self.resource.address} refers to {space} "{name}", which was not found',
-            "Check the name and your access to its project, or apply both together.",
+            f'{self.resource.address} refers to {namespace} "{name}", which was not found',
+            "Check the name and your access to its project, or apply both resources together.",
         )
 
     def _rename_spec(self, stored_name: str) -> Mapping[str, Any]:
         resource, spec = self.resource, dict(self.resource.spec)
-        for field, space in _REFERENCES.get(resource.kind, {}).items():
+        for field, namespace in _REFERENCES.get(resource.kind, {}).items():
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
-                space = "ModelFamily"
+                namespace = "ModelFamily"
             if spec.get(field) and not is_pattern(spec[field]):
-                spec[field] = self._resolve(space, spec[field])
+                spec[field] = self._resolve(namespace, spec[field])
         if resource.kind == "Chain":
             spec["model"] = self.names.chain_name(self.project, spec["model"] or resource.name)
             spec["parts"] = [
@@ -393,15 +405,15 @@ class _ResourceRenamer:
             )
         return self._resolve_feature(definition)
 
-    def _definition_name(self, space: str, name: str) -> str:
+    def _definition_name(self, namespace: str, name: str) -> str:
         """Returns the stored name of a top-level or nested definition."""
-        stored = self._stored_name(space, name)
-        if self.names.find_stored_name(self.project, space, name):
+        stored = self._stored_name(namespace, name)
+        if self.names.find_stored_name(self.project, namespace, name):
             return stored
         is_limited = not self.names.visibility.is_complete
-        if is_limited and (self.project, space, name) not in self.together:
+        if is_limited and (self.project, namespace, name) not in self.together:
             # A nested definition with no resource could collide with names applied later.
-            raise self._not_found_error(space, name)
+            raise self._not_found_error(namespace, name)
         if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
             raise DefinitionError(
                 f'the name "{name}" is not available in project {self.project}',

@@ -114,18 +114,18 @@ class NameAllocator:
                 self._holders[claim].add(project)
         self._last_holder = {claim: each.project for each in former for claim in _claims_of(each)}
 
-    def allocate(self, project: str, space: str, name: str, kind: str = "") -> str:
+    def allocate(self, project: str, namespace: str, name: str, kind: str = "") -> str:
         """Returns ``name`` if it is available, otherwise a project-prefixed variant."""
         if not project:
             return name
         names = candidate_names(project, name)
-        return next(each for each in names if self._is_free(project, space, each, kind))
+        return next(each for each in names if self._is_free(project, namespace, each, kind))
 
-    def _is_free(self, project: str, space: str, name: str, kind: str) -> bool:
+    def _is_free(self, project: str, namespace: str, name: str, kind: str) -> bool:
         prefix = prefix_of(name)
         is_foreign = prefix not in ("", prefix_for(project))
         protected = set(self._prefixes.get(prefix, ())) if is_foreign else set[str]()
-        for claim in _claims(space, name, kind):
+        for claim in _claims(namespace, name, kind):
             if self._holders.get(claim, set()) - {project}:
                 return False
             protected.add(self._last_holder.get(claim, project))
@@ -139,7 +139,7 @@ def _claims_of(resource: Resource) -> Iterator[_Claim]:
 
 
 def _claims(namespace: str, name: str, kind: str) -> Iterator[_Claim]:
-    """Yields the (namespace, name) pairs to reserve for a name, including derived names."""
+    """Yields the (namespace, name) pairs that ``name`` reserves, including derived names."""
     yield namespace, name
     if namespace == MODEL:
         yield MODEL, name.partition("@")[0]  # replicas serve an arm as model@arm

@@ -1,4 +1,4 @@
-"""Looks up the current or historical owning project of a name.
+"""Looks up which project owns a name, now or at an earlier time.
 
 A *subject* is the address of a resource (``Deployment/fraud``), or a name that clients use:
 ``models/NAME``, ``features/NAME``, ``sources/NAME`` or ``streams/NAME``.
@@ -73,7 +73,7 @@ class OwnershipHistory:
                     self._periods[subject].append(period)
 
     def project_at(self, subject: str, at: int) -> str:
-        """Returns the project that owned ``subject`` at ``at``, or "" if it had no single owner."""
+        """Returns the project that owned ``subject`` at time ``at``; "" if none or several."""
         periods = self._periods.get(subject, ())
         projects = {period.project for period in periods if period.start <= at <= period.end}
         return projects.pop() if len(projects) == 1 else ""

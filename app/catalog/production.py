@@ -27,7 +27,7 @@ def production_version(catalog: Catalog, gallery: Gallery, family: str) -> Model
 
 
 def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:
-    """Returns why gates blocked a version, or "" if it passed or became champion anyway."""
+    """Returns a version's gate failure reason, or "" if it passed or was promoted anyway."""
     reason = gate_failure(catalog, version)
     return "" if reason and was_champion(gallery, version) else reason
 

@@ -126,7 +126,10 @@ class Condition:
         object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
 
     def since(self, previous: Status, now: int) -> Condition:
-        """Returns the condition with its transition time, reusing the old time if unchanged."""
+        """Returns a copy of this condition with its last transition time set.
+
+        The time is ``now``, unless the status and reason are the same as in ``previous``.
+        """
         old = previous.condition(self.type)
         is_unchanged = old is not None and (old.status, old.reason) == (self.status, self.reason)
         return replace(self, at=old.at if is_unchanged and old is not None else now)
@@ -146,7 +149,7 @@ class Status:
         return next((c for c in self.conditions if c.type == type), None)
 
     def with_conditions(self, now: int, *conditions: Condition) -> tuple[Condition, ...]:
-        """Returns all conditions, adding or replacing ``conditions`` with timestamp ``now``."""
+        """Returns the current conditions merged with ``conditions``, which are stamped ``now``."""
         existing = {condition.type: condition for condition in self.conditions}
         new = {condition.type: replace(condition, at=now) for condition in conditions}
         return tuple((existing | new).values())
@@ -230,7 +233,7 @@ def read_document(data: Any, location: str) -> Resource:
     definition = _try_parse_definition(data.get("spec"))
     if type(definition).__name__ != kind or definition.name != metadata["name"]:
         message = f"{location}: the spec does not define {kind}/{metadata['name']}"
-        raise BadInput(message, "Use the format that tondo get -o json prints.")
+        raise BadInput(message, "Use the same format as the output of `tondo get -o json`.")
     overrides = {name: metadata[name] for name in ("labels", "project") if metadata.get(name)}
     return replace(resource_from_definition(definition), **overrides)
 
@@ -245,7 +248,10 @@ def _strip_platform_fields(data: Any) -> Any:
 
 
 def _try_parse_definition(data: Any) -> Any:
-    """Parses untrusted data as a definition; None if malformed. Raises DefinitionError."""
+    """Parses untrusted data as a definition, or returns None if the data is malformed.
+
+    Raises DefinitionError if the data is well-formed but the definition is invalid.
+    """
     try:
         return from_data(data)
     except DefinitionError:
@@ -263,10 +269,10 @@ def _check_top_level(document: YamlDocument) -> None:
         location = document.place("apiVersion")
         message = f"{location}: apiVersion is {data.get('apiVersion')!r}"
         raise BadInput(message, f"Set apiVersion to {API_VERSION}.")
-    unknown = [key for key in data if key not in _TOP_LEVEL_FIELDS]
-    if unknown:
+    unknown_fields = [key for key in data if key not in _TOP_LEVEL_FIELDS]
+    if unknown_fields:
         raise BadInput(
-            f"{document.place(unknown[0])}: unknown top-level field {unknown[0]!r}",
+            f"{document.place(unknown_fields[0])}: unknown top-level field {unknown_fields[0]!r}",
             "Use apiVersion, kind, metadata and spec. The status field is read-only.",
         )
 
@@ -286,7 +292,7 @@ def _parse_metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
             _check_labels(value, document)
         elif not isinstance(value, str | None):
             raise BadInput(
-                f"{location}: metadata.{key} is {value!r}, not a string", "Quote the value."
+                f"{location}: metadata.{key} must be a string, got {value!r}", "Quote the value."
             )
     return metadata
 
@@ -333,7 +339,7 @@ def _unsupported_kind_error(kind: str, location: str) -> BadInput:
         return BadInput(message, "Define it in definitions.py.")
     if kind in KINDS:
         return BadInput(
-            f"{location}: only the platform creates resources of kind {kind}", _YAML_KINDS_HINT
+            f"{location}: {kind} resources can only be created by the platform", _YAML_KINDS_HINT
         )
     return unknown_kind(kind, f"{location}: ")
 

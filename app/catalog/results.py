@@ -80,7 +80,7 @@ class ResourceEvent(_PhaseChange):
 
 
 class ResourceAction(TypedDict):
-    """The action taken on a resource: create, meaning, text, delete or unchanged."""
+    """The action on a resource: ``create``, ``meaning``, ``text``, ``delete`` or ``unchanged``."""
 
     action: str
     kind: str

@@ -78,4 +78,4 @@ def list_keys(output: OutputOption = Output.table) -> None:
 def revoke(name: Name) -> None:
     """Revoke an API key; this takes effect within a second."""
     current_client().revoke_key(name)
-    say(f"key {name} is revoked")
+    say(f"key {name} revoked")

@@ -35,10 +35,14 @@ _MAX_VALUE_LENGTH, _MAX_SUMMARY_LENGTH = 200, 500
 def subject_of(
     platform: Platform, route: str, path: Mapping[str, str], body: BaseModel | None, kind: str = ""
 ) -> tuple[str, str]:
-    """Returns the kind and name of the resource that a call changes. Models have no kind.
+    """Returns the kind and name of the resource that a call changes.
 
-    ``platform`` resolves the caller's names, ``path`` holds the path parameters of ``route``, and
-    ``kind`` is the operation's declared kind, if any.
+    Args:
+        platform: Used to resolve project-scoped names.
+        route: The operation's route template.
+        path: The route's path parameters.
+        body: The request body, if any.
+        kind: The operation's declared resource kind, if any. Models have no kind.
     """
     area, name = route.split("/")[1], getattr(body, "name", "") or getattr(body, "table", "")
     if kind:
@@ -83,7 +87,7 @@ def call_outcome(operation: str, body: BaseModel | None, result: Any) -> tuple[s
     if getattr(body, "dry_run", False):
         return DRY_RUN, ""
     if operation == "cancel" and result["phase"] != CANCELLED:
-        return FAILED, f"the run is in the phase {result['phase']}"
+        return FAILED, f"the run was not canceled: its phase is {result['phase']}"
     rows = [row for row in result if isinstance(row, Mapping)] if isinstance(result, list) else []
     if problems := [row["problem"] for row in rows if row.get("problem")]:
         return FAILED, f"{len(problems)} of {len(rows)} failed: {problems[0]}"

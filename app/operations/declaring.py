@@ -68,7 +68,7 @@ def file_fields(body: type[BaseModel]) -> Iterator[str]:
 
 
 def local_identity(project: str = "") -> Identity:
-    """Returns the operator identity of a local caller, optionally working in ``project``."""
+    """Returns a local user's identity, with the operator role and ``project`` as the default."""
     return Identity("", {EVERYWHERE: Role.OPERATOR}, project)
 
 
@@ -145,10 +145,14 @@ class Operation(Generic[P, R]):
 
     @property
     def parts(self) -> Mapping[str, inspect.Parameter]:
-        """The parameters that callers pass, excluding injected ones."""
+        """The caller-supplied parameters, excluding injected dependencies."""
         injected_types = (Platform, Identity, ProgressCallback, NewFile)
-        parts = self.signature.parameters.items()
-        return {name: part for name, part in parts if part.annotation not in injected_types}
+        parameters = self.signature.parameters.items()
+        return {
+            name: parameter
+            for name, parameter in parameters
+            if parameter.annotation not in injected_types
+        }
 
     def call(self, platform: Platform, who: Identity, **arguments: Any) -> R:
         """Resolves the arguments and runs the operation locally. Raises BadInput."""
@@ -220,7 +224,7 @@ class Operation(Generic[P, R]):
         return result
 
     def _hide_missing(self, who: Identity) -> AbstractContextManager[None]:
-        """Treats NotFound as a denial if the operation does its own access checks."""
+        """Returns a context that converts NotFound to Hidden if the path names no resource."""
         is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
         return nullcontext() if is_checked else _treat_missing_as_hidden(who)
 
@@ -288,7 +292,7 @@ def check_caller(
 ) -> dict[str, str]:
     """Checks the caller's access to the resources in a path, and returns their stored names.
 
-    Raises Forbidden and NotFound.
+    Raises Forbidden if the caller lacks the role, and NotFound for missing or hidden resources.
     """
     with _treat_missing_as_hidden(who):
         names = {**path, **resolve_path_names(scope_to_caller(platform, who), path)}

@@ -18,12 +18,12 @@ from tondo.serving.errors import Forbidden
 
 Row = TypeVar("Row")
 ANY_PROJECT = "any project"
-_NOT_FOUND_HINT = "Check the name, and that you have access to its project."
+_NOT_FOUND_HINT = "Check the name and make sure that you have access to the project."
 _SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
 
 
 def require_role(identity: Identity, role: Role, project: str) -> None:
-    """Raises Forbidden if a caller does not have a role in a project."""
+    """Raises Forbidden unless the caller has at least ``role`` in ``project``."""
     if identity.may(role, project):
         return
     if project == EVERYWHERE or role is Role.OPERATOR:
@@ -43,11 +43,14 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
 
 
 def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
-    """Builds the error for a caller who lacks a role in "all projects" or ``ANY_PROJECT``."""
+    """Builds the Forbidden error for a caller who lacks ``role``.
+
+    ``where`` is the scope in which the role is required: "all projects" or ``ANY_PROJECT``.
+    """
     if role is Role.OPERATOR:
         return Forbidden(f"{identity.name} needs the operator role", "Ask an operator to do this.")
     if where == ANY_PROJECT:
-        message = f"{identity.name} needs the {role.word} role in a project"
+        message = f"{identity.name} needs the {role.word} role in at least one project"
         return Forbidden(message, _access_hint(identity, role))
     message = f"{identity.name} needs the {role.word} role in {where}"
     return Forbidden(message, "Ask an operator to do this.")
@@ -97,13 +100,16 @@ def scope_to_caller(platform: Platform, who: Identity) -> Platform:
 def require_visible(
     identity: Identity, platform: Platform, path: Mapping[str, str]
 ) -> frozenset[str]:
-    """Returns the projects of a path's resources. Raises NotFound if any is missing or hidden."""
+    """Returns the projects that own the resources in a request path.
+
+    Raises NotFound if a resource does not exist or is hidden from the caller.
+    """
     if quota_projects := quota_projects_in_path(platform, identity, path):
         return quota_projects
     with mask_not_found(identity, *subject_of(path)):
         projects = projects_of(platform, path)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
-            raise NotFound("one of these projects is hidden")
+            raise NotFound("the resource's project is not visible to the caller")
     return projects
 
 
@@ -126,6 +132,9 @@ def filter_visible(
 
 
 def check_alias_owner(platform: Platform, who: Identity, spec: DeploymentSpec) -> None:
-    """Raises Forbidden if a deployment follows an alias in a family the caller doesn't own."""
+    """Requires the owner role in the model's project if the deployment tracks an alias.
+
+    Raises Forbidden if the caller lacks that role.
+    """
     if isinstance(spec.reference, str):
         require_role(who, Role.OWNER, projects_by_family(platform).get(spec.family, ""))

@@ -17,7 +17,10 @@ ProjectLookup = Callable[[Platform, Mapping[str, str]], str]
 
 
 def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
-    """Returns the projects of all resources in a path. Raises NotFound if any is missing."""
+    """Returns the projects that own the resources in a request path.
+
+    Raises NotFound if a resource does not exist.
+    """
     return frozenset(SUBJECTS[name](platform, path) for name in path if name in SUBJECTS)
 
 
@@ -91,19 +94,19 @@ def _project_of_resource(platform: Platform, kind: str, name: str) -> str:
 
 
 def _project_of_view(platform: Platform, name: str) -> str:
-    """Returns the project of a feature view or request view, which share a namespace."""
+    """Returns the project that owns the feature view or request view with this name."""
     with platform.catalog() as catalog:
         is_feature_view = catalog.find("RequestView", name) is None
     return _project_of_resource(platform, "FeatureView" if is_feature_view else "RequestView", name)
 
 
 def _family_lookup(argument: str) -> ProjectLookup:
-    """Returns a lookup for the project of the model named by a path parameter."""
+    """Returns a function that finds the project owning the model in path parameter ``argument``."""
     return lambda platform, path: family_project(platform, read_reference(path[argument])[0])
 
 
 def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
-    """Resolves the resource names in a path to their stored names."""
+    """Resolves the resource names in a request path to their globally unique stored names."""
     kinds = _KINDS if "kind" not in path else {**_KINDS, "name": parse_kind(path["kind"])}
     path_kinds = {name: kind for name, kind in kinds.items() if name in path}
     return {

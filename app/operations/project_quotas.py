@@ -12,7 +12,7 @@ from tondo.app.installation.compose import Platform
 
 
 def projects_under_quota(who: Identity, resource: Resource) -> frozenset[str]:
-    """Returns the caller's projects that a quota applies to; empty for other resources."""
+    """Returns the caller's projects covered by a quota; empty if ``resource`` is not a quota."""
     if resource.kind != "Quota" or EVERYWHERE in who.roles:
         return frozenset()
     return frozenset(each for each in who.roles if fnmatchcase(each, resource.spec["given"]))
@@ -21,7 +21,7 @@ def projects_under_quota(who: Identity, resource: Resource) -> frozenset[str]:
 def quota_projects_in_path(
     platform: Platform, who: Identity, path: Mapping[str, str]
 ) -> frozenset[str]:
-    """Returns the caller's projects that the quota in an API path applies to."""
+    """Returns the caller's projects covered by the quota that a request path references."""
     if "name" not in path or parse_kind(path["kind"]) != "Quota":
         return frozenset()
     with platform.catalog() as catalog:

@@ -1,4 +1,4 @@
-"""Finds the other projects that a change affects, and the role that it requires in each.
+"""Determines which roles a change requires in every project that it affects.
 
 All projects share one namespace. Without these checks, a project could use its own definitions to
 read another project's data or act on its models.
@@ -34,9 +34,10 @@ _OWNER_ONLY_KINDS = frozenset({"Chain", "Deployment", "Experiment", "Project", *
 class ChangePermissions:
     """Computes the roles that a change requires across projects.
 
-    ``resources`` covers the state before and after the change, and ``families`` lists the model
-    families that have versions. ``applied`` holds every resource ever applied, oldest first, and
-    determines whose data each table contains.
+    Attributes:
+        resources: The resources before and after the change.
+        families: The model families that have registered versions.
+        applied: Every resource ever applied, oldest first. Used to determine table ownership.
     """
 
     resources: Collection[Resource]
@@ -45,7 +46,7 @@ class ChangePermissions:
     applied: Collection[Resource] = field(default=())
 
     def needs(self, resource: Resource) -> Iterator[RequiredRole]:
-        """Yields the roles required to change a resource, starting with its own project."""
+        """Yields the (role, project) pairs required to change a resource, its own project first."""
         is_global = resource.kind == "Quota"
         yield role_for(resource.kind), EVERYWHERE if is_global else resource_project(resource, {})
         yield from self.reading(dependencies_of(resource))
@@ -83,7 +84,7 @@ class ChangePermissions:
                 yield Role.VIEWER, project
 
     def _table_projects(self, table: str) -> set[str]:
-        """Returns the projects whose data a table contains.
+        """Returns the projects that own the data in a table.
 
         Returns ``EVERYWHERE`` if the table has no owner, or if its name could later be assigned to
         any project's table.
@@ -129,7 +130,7 @@ class ChangePermissions:
             yield Role.VIEWER, EVERYWHERE
 
     def _storage_projects(self, resource: Resource) -> set[str]:
-        """Returns the projects with sources on the same table or stream."""
+        """Returns the projects whose sources share a table or stream with ``resource``."""
         return {project for storage in _storage_keys(resource) for project in self._tables[storage]}
 
     def _layer_projects(self, experiment: Resource) -> set[str]:

@@ -25,7 +25,7 @@ class Written(BaseModel):
 
     @property
     def format(self) -> Format:
-        """These options as a ``Format`` for the file readers. Raises Usage."""
+        """Converts these options to a ``Format``. Raises Usage if an option is invalid."""
         with usage():
             return Format(**self.model_dump())
 
@@ -34,12 +34,12 @@ OutputType = Literal["parquet", "csv", "arrow"]
 """The supported output file types."""
 Definitions = Annotated[
     list[Any],
-    Field(max_length=20_000, description="Definitions to use instead of the applied ones."),
+    Field(max_length=20_000, description="Overrides the currently applied definitions."),
 ]
 
 
 class Until(BaseModel):
-    """The cutoff time for the data, which defaults to now."""
+    """A request with an optional cutoff time, which defaults to now."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -47,7 +47,7 @@ class Until(BaseModel):
 
 
 def parse_cutoff(clock: Clock, until: str | None) -> int:
-    """Parses a cutoff time as UTC microseconds, defaulting to now. Raises Usage."""
+    """Parses a cutoff time as UTC µs, defaulting to now. Raises Usage if it is invalid."""
     with usage():
         return clock.now() if until is None else parse_time(until)
 

@@ -14,10 +14,10 @@ _RUN_ID = re.compile(r"\w[\w.-]*")
 
 
 def check_run_recorded(platform: Platform, who: Identity, run: str) -> None:
-    """Raises NotFound if a visible run was submitted but is not in the catalog yet.
+    """Raises NotFound if a submitted run has not been recorded in the catalog yet.
 
-    Clients start polling immediately after submitting a run. This 404 does not mask an access
-    denial, so it is not audited as one.
+    Clients start polling immediately after submitting a run. If the caller has access to the run's
+    model family, this 404 is expected and is not audited as an access denial.
     """
     if not _RUN_ID.fullmatch(run):
         return

@@ -46,7 +46,7 @@ _PROGRESS_INTERVAL_S = 0.2
 def start_operation(
     platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any
 ) -> Any:
-    """Runs an operation, or starts a long-running one and returns its ``work`` id.
+    """Runs an operation. If it is long-running, starts it and returns a ``work`` id to poll.
 
     File arguments are the ids of the caller's uploads.
     """
@@ -106,7 +106,9 @@ def _run_request(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
     if not module.startswith("tondo."):  # earlier releases sent unqualified module names
-        raise Conflict("the platform still runs an earlier release of Tondo", "Run: tondo restart")
+        raise Conflict(
+            "the platform is still running an earlier release of Tondo", "Run: tondo restart"
+        )
     target: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])

@@ -1,4 +1,4 @@
-"""The public OpenID Connect client that signs users in."""
+"""An OpenID Connect public client for command-line sign-in."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def fetch_sign_on_config(url: str) -> SignOnConfig:
     hint = "Pass the URL of a running platform, such as https://tondo.example.com."
     status, body = request_json(f"{url}/api/v1/sign-on", hint)
     if status == 404:
-        problem = str(body.get("detail") or f"{url} has no single sign-on")
+        problem = str(body.get("detail") or f"single sign-on is not enabled at {url}")
         raise NotFound(problem, str(body.get("hint") or "Use an API key."))
     values = [body.get(name) for name in ("issuer", "clientId", "scopes")]
     if status != 200 or not all(isinstance(value, str) and value for value in values):
@@ -109,4 +109,4 @@ class OidcClient:
 def sign_in_error(body: Mapping[str, Any]) -> Unauthorized:
     """Builds the error for a rejected sign-in, with the provider's reason."""
     reason = body.get("error_description") or body.get("error") or "no token was returned"
-    return Unauthorized(f"the provider did not sign you in: {str(reason)[:500]}", _HINT)
+    return Unauthorized(f"sign-in failed at the identity provider: {str(reason)[:500]}", _HINT)

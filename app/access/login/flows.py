@@ -73,7 +73,7 @@ def run_browser_flow(
 
 @contextmanager
 def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, str]]]]:
-    """Yields the redirect URL and a queue of the callbacks that match ``state``."""
+    """Runs a local OAuth redirect server, yielding its URL and a queue of valid callbacks."""
     callbacks: Queue[Mapping[str, str]] = Queue()
 
     class Receiver(BaseHTTPRequestHandler):
@@ -96,7 +96,7 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
         server = ThreadingHTTPServer((_HOST, port), Receiver)
     except OSError as error:
         raise Conflict(
-            f"port {port} cannot be used: {error.strerror}", "Choose another port with --port."
+            f"cannot listen on port {port}: {error.strerror}", "Choose another port with --port."
         ) from None
     with server:
         thread = Thread(target=server.serve_forever, args=(0.05,), daemon=True)
@@ -149,5 +149,5 @@ def run_device_flow(
 
 
 def _duration_or_default(value: object, default: float) -> float:
-    """Returns the provider's duration in seconds, or the default if it is out of range."""
+    """Returns ``value`` if it is a valid number of seconds to wait, otherwise ``default``."""
     return value if isinstance(value, int | float) and 0 < value <= _MAX_WAIT_S else default

@@ -74,7 +74,7 @@ def sign_in(
 def bearer(url: str, clock: Clock = _CLOCK) -> str:
     """Returns the token for a platform, refreshing it if it expires within a minute.
 
-    Raises Unauthorized if the user is not signed in there.
+    Raises Unauthorized if the user is not signed in to that platform.
     """
     url = address(url)
     session = _load_session(url)
@@ -93,13 +93,15 @@ def bearer(url: str, clock: Clock = _CLOCK) -> str:
 def sign_out(url: str) -> None:
     """Revokes and deletes the stored tokens for a platform.
 
-    Raises NotFound if the user is not signed in there.
+    Raises NotFound if the user is not signed in to that platform.
     """
     url = address(url)
     with exclusive_file_lock(_sessions_folder() / "lock"):
         if not _session_file(url).exists():
-            others = ", ".join(signed_in()) or "no platform"
-            raise NotFound(f"you are not signed in to {url}", f"You are signed in to {others}.")
+            signed_in_urls = ", ".join(signed_in()) or "no platform"
+            raise NotFound(
+                f"you are not signed in to {url}", f"You are signed in to {signed_in_urls}."
+            )
         with suppress(TondoError):  # if revocation fails, the tokens still expire
             session = _load_session(url)
             client, refresh_token = OidcClient(session.offer, _CLOCK), session.tokens.refresh_token
@@ -116,7 +118,7 @@ def signed_in() -> list[str]:
 def _refresh(session: _Session, clock: Clock) -> _Session:
     refresh_token = session.tokens.refresh_token
     if not refresh_token:
-        raise Unauthorized(f"the sign-in to {session.url} has expired", _login_hint(session.url))
+        raise Unauthorized(f"your session for {session.url} has expired", _login_hint(session.url))
     client = OidcClient(session.offer, clock)
     response = client.post(
         "token_endpoint", grant_type="refresh_token", refresh_token=refresh_token

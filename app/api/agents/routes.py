@@ -40,7 +40,7 @@ class _McpHttpResponse(Response):
     Role.VIEWER,
     Scope.CHOSEN,
     result=McpResponse | McpErrorResponse,
-    responses={202: {"description": "A notification was accepted. There is no body."}},
+    responses={202: {"description": "Notification accepted. The response body is empty."}},
 )
 def agents(platform: PlatformDep, who: Caller) -> Response:
     """Exposes the operations as Model Context Protocol tools (streamable HTTP)."""

@@ -1,7 +1,7 @@
-"""Wraps operations as tools for coding agents.
+"""Wraps operations as MCP tools for coding agents.
 
-An agent has the permissions of its API key, or of the user who started it. A change takes two
-calls: the first returns a plan, the second carries it out.
+An agent has the permissions of its API key, or of the user who started it. Write operations require
+two calls: the first returns a plan, and the second confirms and applies it.
 """
 
 from __future__ import annotations
@@ -57,8 +57,11 @@ class Tool:
                     n: (field.annotation, field) for n, field in body if n not in _PLAN_FIELDS
                 }
                 if _ROWS in file_fields(parameter.annotation):
-                    is_needed = parameter.annotation.model_fields[_ROWS].is_required()
-                    fields[_ROWS] = (list[dict[str, Any]] | str | None, ... if is_needed else None)
+                    is_required = parameter.annotation.model_fields[_ROWS].is_required()
+                    fields[_ROWS] = (
+                        list[dict[str, Any]] | str | None,
+                        ... if is_required else None,
+                    )
             else:
                 default = ... if parameter.default is parameter.empty else parameter.default
                 fields[name] = (parameter.annotation, default)
@@ -70,7 +73,7 @@ class Tool:
         return create_model(self.name, __config__=config, **fields)
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
-        """Runs the operation, or returns a plan if the call is an unconfirmed change."""
+        """Runs the operation. For an unconfirmed write, returns a plan instead."""
         nested = self._nest_arguments(validate_body(self.arguments, arguments))
         if not self.operation.changes:
             return self._execute(run, nested)
@@ -102,18 +105,18 @@ class Tool:
         result = run(self.operation, **arguments)
         if not self.operation.is_long_running:
             return result
-        started: StartedWork = result
+        response: StartedWork = result
         state: WorkState
         deadline = monotonic() + _TIMEOUT_S
-        while not (state := run(files_and_work.show_work, work=started["work"]))["ended"]:
+        while not (state := run(files_and_work.show_work, work=response["work"]))["ended"]:
             if monotonic() >= deadline:
                 return RunningToolCall(
-                    work=started["work"], progress=state["progress"], next=_STILL_RUNNING
+                    work=response["work"], progress=state["progress"], next=_STILL_RUNNING
                 )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
-            rows = run(files_and_work.read_rows, file=started["work"])
-            return {**state["result"], "file": started["work"], "first": rows}
+            rows = run(files_and_work.read_rows, file=response["work"])
+            return {**state["result"], "file": response["work"], "first": rows}
         return state["result"]
 
     @property
@@ -127,17 +130,17 @@ class Tool:
         """The tool's description, taken from the operation's docstring."""
         return inspect.getdoc(self.operation.function) or ""
 
-    def _nest_arguments(self, flat: BaseModel) -> dict[str, Any]:
+    def _nest_arguments(self, flat_arguments: BaseModel) -> dict[str, Any]:
         """Converts flat tool arguments to the operation's nested arguments."""
         return {
-            name: flat.model_dump(
-                include={*part.annotation.model_fields, *(flat.model_extra or ())},
+            name: flat_arguments.model_dump(
+                include={*parameter.annotation.model_fields, *(flat_arguments.model_extra or ())},
                 by_alias=True,
                 exclude_unset=True,
             )
-            if is_body(part.annotation)
-            else getattr(flat, name)
-            for name, part in self.operation.parts.items()
+            if is_body(parameter.annotation)
+            else getattr(flat_arguments, name)
+            for name, parameter in self.operation.parts.items()
         }
 
     def _plan(self, run: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -151,7 +154,10 @@ class Tool:
         return {} if dry_run_arguments is None else {"trial": self._execute(run, dry_run_arguments)}
 
     def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
-        """Returns the arguments that apply the plan, with a conflict check where supported."""
+        """Returns the arguments for executing a confirmed plan.
+
+        ``position`` is the catalog position at planning time, used to detect concurrent changes.
+        """
         if position.isdecimal():
             return self._with_body(arguments, "planned_at", int(position)) or arguments
         return self._with_body(arguments, "dry_run", False) or arguments
@@ -160,9 +166,9 @@ class Tool:
         self, arguments: Mapping[str, Any], field: str, value: Any
     ) -> Mapping[str, Any] | None:
         """Returns the arguments with a body field set, or None if there is no such field."""
-        for name, part in self.operation.parts.items():
-            if is_body(part.annotation) and field in part.annotation.model_fields:
-                alias = part.annotation.model_fields[field].alias or field
+        for name, parameter in self.operation.parts.items():
+            if is_body(parameter.annotation) and field in parameter.annotation.model_fields:
+                alias = parameter.annotation.model_fields[field].alias or field
                 return {**arguments, name: {**arguments[name], alias: value}}
         return None
 

@@ -78,8 +78,8 @@ def order(platform: PlatformDep, who: Caller, deployment: str, form: Form) -> Re
 def promote(platform: PlatformDep, reference: str, form: Form) -> RedirectResponse:
     """Promotes a model version to champion."""
     version = model_operations.show(platform, reference)
-    move = model_operations.Move(version=version["version"], reason=form.get("reason", ""))
-    model_operations.promote(platform, version["family"], "champion", move)
+    alias_change = model_operations.Move(version=version["version"], reason=form.get("reason", ""))
+    model_operations.promote(platform, version["family"], "champion", alias_change)
     return redirect_to("models", reference)
 
 

@@ -24,10 +24,10 @@ _TICKS = 5
 
 @dataclass(frozen=True, slots=True)
 class TimeAxis(Axis):
-    """An axis of minutes since 1970, in UTC."""
+    """A chart's time axis, in minutes since the Unix epoch (UTC)."""
 
     def ticks(self) -> list[float]:
-        """Returns evenly spaced ticks at round times."""
+        """Returns evenly spaced tick positions, aligned to round time intervals."""
         min_step = (self.high - self.low) / _TICKS
         step = next(
             (each for each in _TICK_STEPS_MINUTES if each >= min_step), _TICK_STEPS_MINUTES[-1]
@@ -66,21 +66,21 @@ def time_chart(
         for line, color in zip(plot_lines, LINE_COLORS, strict=False)
     ]
     times = [x for series in all_series for x, _ in series.points]
-    highest = max(y for series in all_series for _, y in series.points)
+    max_value = max(y for series in all_series for _, y in series.points)
     x_axis = TimeAxis("", min(times), max(times))
-    y_axis = fit_axis(unit, [0.0, highest or 1.0], is_share=is_share)
+    y_axis = fit_axis(unit, [0.0, max_value or 1.0], is_share=is_share)
     return Chart(title, x_axis, y_axis, all_series)
 
 
-def merge_lines(lines: Iterable[MetricLine], name: Callable[[Labels], str]) -> list[MetricLine]:
-    """Sums the lines that ``name`` maps to the same label."""
+def merge_lines(lines: Iterable[MetricLine], group_by: Callable[[Labels], str]) -> list[MetricLine]:
+    """Groups time series by ``group_by(labels)`` and sums each group."""
     totals: defaultdict[str, defaultdict[int, float]] = defaultdict(lambda: defaultdict(float))
     for line in lines:
         for at, value in line.points:
-            totals[name(line.labels)][at] += value
+            totals[group_by(line.labels)][at] += value
     return [
-        MetricLine((each,), tuple(sorted(points.items())))
-        for each, points in sorted(totals.items())
+        MetricLine((label,), tuple(sorted(points.items())))
+        for label, points in sorted(totals.items())
     ]
 
 

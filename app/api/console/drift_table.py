@@ -34,7 +34,7 @@ class DriftCell(TypedDict):
 
 
 class DriftRow(ColumnDrift):
-    """A column's latest result, with its history in ``course``."""
+    """A drift table row: one column's latest result and its history (``course``)."""
 
     strength: float | None
     has_psi: bool
@@ -59,7 +59,7 @@ def drift_counts(results: Sequence[DriftCheck]) -> list[DriftCount]:
 
 
 def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
-    """Builds a segment's table of current and past results, most drifted columns first.
+    """Builds the drift history table for a segment, with the most drifted columns first.
 
     ``strength`` is the measured difference divided by the drift threshold.
     """

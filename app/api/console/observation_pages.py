@@ -168,6 +168,6 @@ def _summarize_stream(stream: StreamedSource) -> _StreamSummary:
 
 
 def _partition_lines(lines: list[MetricLine], stream: str) -> list[MetricLine]:
-    """Returns one stream's lines, labeled by partition."""
+    """Returns a stream's metric series, labeled by partition."""
     matches = (line for line in lines if line.labels[0] == stream)
     return [MetricLine((f"partition {line.labels[1]}",), line.points) for line in matches]

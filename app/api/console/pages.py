@@ -77,16 +77,16 @@ _ROLLOUT_ACTIONS = ("pause", "resume", "promote", "abort", "undo")
 def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the home page: open issues, SLOs and recent changes."""
     can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
-    levels = [each for each in measure_models(platform) if can_view(each.deployment.project)]
-    unhealthy = (each.data() for each in levels if each.health.state != "ok")
+    slo_rows = [each for each in measure_models(platform) if can_view(each.deployment.project)]
+    unhealthy = (each.data() for each in slo_rows if each.health.state != "ok")
     return page(
         "home",
         who,
         needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy),
         share=percent,
-        levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, levels, key=_urgency_key)],
-        total=len(levels),
-        requests=sum(each.hour.counts.requests for each in levels),
+        levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, slo_rows, key=_urgency_key)],
+        total=len(slo_rows),
+        requests=sum(each.hour.counts.requests for each in slo_rows),
         charts=_traffic_charts(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
         changes=_visible_changes(platform, who, 10),
     )
@@ -113,7 +113,7 @@ def deployments(
             "health": health.get(entry.resource.name),
             "project": entry.resource.project,
             "phase": entry.status.phase,
-            "version": (pushed := progress_of(entry.status).pushed) and pushed.version,
+            "version": (primary := progress_of(entry.status).pushed) and primary.version,
             "message": getattr(entry.status.condition("Ready"), "message", ""),
         }
         for entry in stored
@@ -151,8 +151,8 @@ def models(platform: PlatformDep, who: Caller, find: str = "", after: str = "") 
         rows = model_operations.search(platform, who, find.split(), "", after, _PAGE_SIZE + 1)
     except (BadInput, NotFound) as error:
         problem = str(error.what)
-    rows, more = rows[:_PAGE_SIZE], rows[_PAGE_SIZE:]
-    cursor = f"{rows[-1]['family']}:{rows[-1]['version']}" if more else ""
+    rows, extra_rows = rows[:_PAGE_SIZE], rows[_PAGE_SIZE:]
+    cursor = f"{rows[-1]['family']}:{rows[-1]['version']}" if extra_rows else ""
     return page("models", who, rows=rows, find=find, problem=problem, next=cursor)
 
 
@@ -318,7 +318,7 @@ def script() -> FileResponse:
 
 
 def _busiest_families(platform: Platform, who: Identity) -> list[str]:
-    """Returns the model families visible to the caller, busiest in the last hour first."""
+    """Returns the caller's visible model families, by descending traffic in the last hour."""
     counts = SloLedger(platform.home.levels).recent_counts(RECENT, platform.clock.now())
     projects, requests = projects_by_family(platform), Counter[str]()
     with platform.catalog() as catalog:
@@ -364,24 +364,24 @@ def _visible_changes(platform: Platform, who: Identity, limit: int) -> list[Proj
     return latest_changes(platform, limit, can_view)
 
 
-def _urgency_key(level: ModelServiceLevels) -> tuple[bool, float, int]:
+def _urgency_key(slo_row: ModelServiceLevels) -> tuple[bool, float, int]:
     """Returns a sort key: failing deployments first, then lowest remaining error budget.
 
     Deployments with too little traffic to compute a budget sort last.
     """
-    budget_left = level.budget_left
+    budget_left = slo_row.budget_left
     return (
-        level.health.state not in ("down", "failing"),
+        slo_row.health.state not in ("down", "failing"),
         2.0 if budget_left is None else budget_left,
-        level.promised.tier,
+        slo_row.promised.tier,
     )
 
 
 def _champion_reference(platform: Platform, family: str) -> str:
     """Returns a family's champion as ``FAMILY:VERSION``, or "" if it has none."""
     with platform.gallery() as gallery:
-        moves = [move for move in gallery.history(family) if move.alias == CHAMPION]
-    return f"{family}:{moves[-1].to}" if moves and moves[-1].to else ""
+        alias_changes = [change for change in gallery.history(family) if change.alias == CHAMPION]
+    return f"{family}:{alias_changes[-1].to}" if alias_changes and alias_changes[-1].to else ""
 
 
 def _provenance_fields(sources: ModelSources, version: ModelRecord) -> dict[str, str]:

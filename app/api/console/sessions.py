@@ -71,9 +71,9 @@ class Sessions:
 
 
 def check_same_origin(method: str, headers: Mapping[str, str]) -> None:
-    """Raises Forbidden for a cross-site request that changes state (CSRF).
+    """Raises Forbidden for a state-changing cross-site request (CSRF protection).
 
-    Browsers always send origin headers, so a request without them is from a program and is allowed.
+    Requests without origin headers are allowed, because only non-browser clients omit them.
     """
     site, origin = headers.get("sec-fetch-site"), headers.get("origin")
     # Prefer Sec-Fetch-Site, because a proxy may rewrite the Host header.

@@ -1,1 +1,1 @@
-"""Result types for the control API's own routes."""
+"""Response types for routes defined by the control API itself."""

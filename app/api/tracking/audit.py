@@ -45,14 +45,14 @@ def is_read(method: str, path: str) -> bool:
 
 
 def is_logging(method: str, path: str) -> bool:
-    """Checks whether a request only logs data to a run. Only the run's completion is audited."""
+    """Checks whether a request only logs data, such as metrics, to an MLflow run."""
     return bool(_LOGGING.fullmatch(f"{method} {path}"))
 
 
 def describe_write(
     project: str, method: str, path: str, fields: Mapping[str, Any]
 ) -> tuple[str, str, str, str]:
-    """Returns a write's audit kind, name (``PROJECT/NOUN/NAME``), action and details."""
+    """Returns the kind, name (``PROJECT/NOUN/NAME``), action and details to audit for a write."""
     route = _ROUTE.fullmatch(path)
     area, rest = (route["area"], route["rest"]) if route else ("server", "")
     fields, verb = dict(fields), "delete" if method == "DELETE" else "set"
@@ -75,7 +75,7 @@ def describe_write(
 
 
 def record_response(attempt: AuditAttempt, path: str, status: int, body: bytes) -> None:
-    """Updates an audit attempt with the outcome and any new version in MLflow's response."""
+    """Copies the outcome and any new model version from an MLflow response to an audit entry."""
     response = parse_json_object(body)
     if status >= 300:
         attempt.outcome, attempt.reason = FAILED, str(response.get("error_code", f"HTTP {status}"))

@@ -20,7 +20,7 @@ def start() -> None:
     cluster = start_service(platform(), MLFLOW, deploy_mlflow)
     from tondo.app.api.tracking.entrance import PREFIX
 
-    note("Scripts need this URL and a key from `tondo keys create NAME --role developer`:")
+    note("To connect, use this URL and a key from `tondo keys create NAME --role developer`:")
     say(f"export MLFLOW_TRACKING_URI={cluster.http}{PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
 
 

@@ -81,7 +81,9 @@ class Tracking:
             who = await run_in_threadpool(self._authenticate, headers)
             project = _resolve_project(who, headers.get(_WORKSPACE_HEADER, ""))
             if _SUPPORTED_ROUTES.fullmatch(path) is None:
-                raise NotFound(f"{path} is not supported here", "Use a standalone MLflow server.")
+                raise NotFound(
+                    f"MLflow endpoint {path} is not supported", "Use a standalone MLflow server."
+                )
             require_role(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
         except TondoError as error:
             if (is_denied := is_denial(error)) or is_write:
@@ -151,7 +153,7 @@ class Tracking:
     async def _forward_write(
         self, scope: Scope, receive: Receive, send: Send, project: str
     ) -> None:
-        """Audits and forwards a write. Responds only after its outcome is recorded."""
+        """Forwards a write request to MLflow and audits its outcome before responding."""
         request = Request(scope, receive)
         body = await request.body()
         fields = {**request.query_params, **parse_json_object(body)}
@@ -233,8 +235,10 @@ def _resolve_project(who: Identity, requested_project: str) -> str:
     if requested_project or not projects:
         return requested_project
     if len(projects) > 1:
-        hint = f"Set MLFLOW_WORKSPACE to one of them: {', '.join(projects)}."
-        raise BadInput("the key has access to several projects", hint)
+        hint = f"Set MLFLOW_WORKSPACE to one of these projects: {', '.join(projects)}."
+        raise BadInput(
+            "a workspace is required because the key has access to several projects", hint
+        )
     return projects[0]
 
 
@@ -245,8 +249,10 @@ def _body(messages: Iterable[Message]) -> bytes:
 def _forward_headers(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:
     """Returns the headers to forward, with the workspace added and the API key removed."""
     headers: Iterable[tuple[bytes, bytes]] = scope["headers"]
-    others = [(n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE_HEADER.encode())]
-    return [*others, (_WORKSPACE_HEADER.encode(), workspace.encode())]
+    other_headers = [
+        (n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE_HEADER.encode())
+    ]
+    return [*other_headers, (_WORKSPACE_HEADER.encode(), workspace.encode())]
 
 
 def _error_response(error: TondoError) -> Callable[[Scope, Receive, Send], Awaitable[None]]:

@@ -41,7 +41,7 @@ class TrackingReplica:
         self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), on_run_end)
 
     def __serve_build_asgi_app__(self) -> object:
-        """The application that Serve mounts."""
+        """Returns the ASGI application for Ray Serve to mount."""
         return self._app
 
 
@@ -76,7 +76,7 @@ def await_running(application: Callable[[], Mapping[str, Any]], timeout_s: float
             messages = [each["message"] for each in details["deployments"].values()]
             raise RuntimeError(" ".join(messages) or details["message"])
         if time.monotonic() >= deadline:
-            raise RuntimeError(f"the application is not running after {timeout_s:g} s")
+            raise RuntimeError(f"the MLflow application did not start within {timeout_s:g} s")
         time.sleep(_POLL_S)
 
 

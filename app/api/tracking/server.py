@@ -1,4 +1,4 @@
-"""Wraps the MLflow server as an ASGI application that stores its files in the home."""
+"""Wraps the MLflow server as an ASGI application, with its data in the Tondo home."""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ def _normalize_subject(text: str) -> str:
 
 
 def is_deliberate_change(event: Event) -> bool:
-    """Checks whether an event is a deliberate change, rather than progress or bookkeeping."""
+    """Checks whether an event is a requested change, as opposed to a status or internal update."""
     is_run_update = event.kind == "Run" and event.action == "update"
     return event.action not in (PHASE, SEAL, MARK) and not is_run_update
 
@@ -123,8 +123,9 @@ def is_deliberate_change(event: Event) -> bool:
 def verify(platform: Platform) -> list[AuditLogVerification]:
     """Verifies the catalog log, the model registry log and the change log.
 
-    ``problem`` names the first entry that was changed, removed or added, and is empty if the log is
-    intact. ``since`` is when tamper detection started, or None if it covers the whole log.
+    In each result, ``problem`` identifies the first altered entry and is empty if the log is
+    intact. ``since`` is the time at which tamper detection started, or None if the whole log is
+    covered.
     """
     rows = list[AuditLogVerification]()
     checks = {"catalog": _check_catalog, "models": _check_models}
@@ -181,7 +182,7 @@ class _Cursor:
 
 
 def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> ChangeFeedPage:
-    """Returns up to ``limit`` changes and finished attempts after a token, oldest first.
+    """Returns up to ``limit`` changes and completed attempts after a resume token, oldest first.
 
     Each change has a ``token`` to resume from, and the page has a ``next`` token. START and NOW are
     also valid tokens. Raises BadInput for a malformed token, and Conflict for a token that does not
@@ -305,7 +306,7 @@ def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list
         home, change_log_cursor.position
     ):
         raise Conflict(
-            "the token belongs to another installation, or to entries that no longer exist",
+            "the resume token is from another installation or refers to deleted entries",
             f"Reload the current state and continue with the token {NOW}, or replay from {START}.",
         )
     return [catalog_cursor, registry_cursor, change_log_cursor]

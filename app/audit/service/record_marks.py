@@ -53,7 +53,7 @@ def _audit_log_paths(home: Home) -> list[str]:
 
 
 def _read_checkpoint(path: Path, size: int | None = None) -> tuple[int, str]:
-    """Returns the end offset and hash of the last line within ``size`` bytes."""
+    """Returns the end offset and hash of the last line in a file's first ``size`` bytes."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         digest, end = last_line(descriptor, size)

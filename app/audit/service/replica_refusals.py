@@ -14,7 +14,8 @@ from tondo.serving.refusals import Refusal
 def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
     """Records rejected requests in the audit log.
 
-    If this node has only a copy of the home, a Ray task writes them on the node with the original.
+    On a node that has only a copy of the Tondo home, the write is delegated to a Ray task on the
+    node that stores the original.
     """
     if not platform.home.copied.exists():
         record_refusals(platform, refusals)

@@ -110,7 +110,7 @@ def later_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> 
 
 
 def merge_attempts(changes: Iterable[AuditChange]) -> Iterator[AuditChange]:
-    """Yields one entry per attempt.
+    """Yields one change log entry per attempted change.
 
     The legacy log format (version 1) wrote two lines for a failed attempt, which are merged.
     """

@@ -28,7 +28,7 @@ _REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
 def visible_entries(
     platform: Platform, who: Identity, entries: list[AuditLogEntry]
 ) -> list[AuditLogEntry]:
-    """Returns the entries for resources that were in the caller's projects at the time.
+    """Filters audit entries to resources that belonged to the caller's projects when logged.
 
     Only owners see the entries for a project's keys. Operators see all entries.
     """

@@ -57,7 +57,7 @@ def check_role(who: Identity, role: str) -> None:
 
 
 def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
-    """Raises NotFound for a pattern that matches nothing in the project.
+    """Raises NotFound if a key's access pattern matches no resource in the project.
 
     The result reveals nothing about other projects.
     """
@@ -71,4 +71,4 @@ def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
         if kind in KINDS and not any(matches_in(project, each, (pattern,)) for each in subjects):
             names = ", ".join(sorted(each for each in subjects if each.startswith(f"{kind}/"))[:10])
             hint = f"Choose from {names}." if names else f"Apply the project's {kind} first."
-            raise NotFound(f"nothing in project {project} matches {pattern!r}", hint)
+            raise NotFound(f"no resource in project {project} matches pattern {pattern!r}", hint)
