@@ -42,7 +42,7 @@ Tiles = Sequence[dict[int, Partial]]
 
 
 class EntityState:
-    """The tiles of one entity in one view. Events can be added in any order.
+    """One entity's aggregation state for a view. Events can be added in any order.
 
     ``newest`` is the latest available_at of any added event, in µs.
     """
@@ -65,10 +65,10 @@ class EntityState:
         else:
             self.waiting.append((row.order, row.values))
 
-    def merge(self, number: int, hop: int, tile: Partial) -> None:
-        """Merges ``tile`` into aggregation ``number`` at the hop that starts at ``hop`` (µs)."""
-        tiles, slot = self.tiles[number], self._slots[number]
-        self._invalidate(number, hop)
+    def merge(self, slot_index: int, hop: int, tile: Partial) -> None:
+        """Merges ``tile`` into a slot's state for the hop that starts at ``hop`` (µs)."""
+        tiles, slot = self.tiles[slot_index], self._slots[slot_index]
+        self._invalidate(slot_index, hop)
         existing = tiles.get(hop)
         if existing is None:
             tiles[hop] = tile
@@ -77,16 +77,16 @@ class EntityState:
         else:
             tiles[hop] = slot.algebra.merge(existing, tile)
 
-    def settle(self, settled: int) -> None:
+    def settle(self, min_query_time: int) -> None:
         """Aggregates buffered events that are now due, and drops expired tiles.
 
-        ``settled`` (µs) is the lower bound on future query times. Heads pass ``newest + 1``, so
-        that a cell's bytes depend only on its entity's events.
+        ``min_query_time`` (µs) is the lower bound on future query times. Heads pass ``newest + 1``,
+        so that a cell's bytes depend only on its entity's events.
         """
         if self.waiting:
-            due = [event for event in self.waiting if event[0][0] < settled]
-            self.waiting = [event for event in self.waiting if event[0][0] >= settled]
-            for order, values in due:
+            due_events = [event for event in self.waiting if event[0][0] < min_query_time]
+            self.waiting = [event for event in self.waiting if event[0][0] >= min_query_time]
+            for order, values in due_events:
                 self._aggregate_event(order, values)
         starts: dict[tuple[int, int], int] = {}  # many aggregations have the same window
         for number, tiles in enumerate(self.tiles):
@@ -95,7 +95,7 @@ class EntityState:
                 window_and_hop = slot.window, slot.hop
                 start = starts.get(window_and_hop)
                 if start is None:
-                    start = starts[window_and_hop] = window_start(settled, *window_and_hop)
+                    start = starts[window_and_hop] = window_start(min_query_time, *window_and_hop)
                 expired_hops = [hop for hop in tiles if hop < start]
                 for hop in expired_hops:
                     del tiles[hop]
@@ -188,9 +188,9 @@ class EntityState:
 def add_to_tiles(
     slot: CompiledAggregation, tiles: dict[int, Partial], value: Any, order: Order
 ) -> None:
-    """Adds a value to the tile of its hop.
+    """Adds a value to the tile for the hop that contains its event time.
 
-    Without a window there is a single tile: (partial, the newest event time in it).
+    An unwindowed aggregation has a single tile, stored as (partial, latest event time).
     """
     if slot.hop is None:
         existing, newest = tiles.get(0) or (slot.algebra.empty(), NEVER)
@@ -232,10 +232,10 @@ class OpenCell:
         self._data = data
         self._blocks = blocks
         self._decoded: dict[Any, Any] = {}
-        waiting = blocks[-1]
-        is_empty = data[waiting : waiting + 1] == _NO_FUTURE_EVENTS
+        future_events = blocks[-1]
+        is_empty = data[future_events : future_events + 1] == _NO_FUTURE_EVENTS
         self.waiting: FutureEvents = (
-            [] if is_empty else _read_future_events(BinaryReader(data, waiting))
+            [] if is_empty else _read_future_events(BinaryReader(data, future_events))
         )
 
     def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
@@ -245,31 +245,31 @@ class OpenCell:
         decoded: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
         return decoded
 
-    def since(self, number: int, start: int) -> list[Partial] | None:
-        """Returns a group's partials merged over the hops from ``start`` (µs), or None if empty."""
-        hops, offset_table = self._decoded.get(number) or self._read_hops(number)
+    def since(self, group_index: int, start: int) -> list[Partial] | None:
+        """Merges a group's partials for hops at or after ``start`` (µs); None if there are none."""
+        hops, offset_table = self._decoded.get(group_index) or self._read_hops(group_index)
         index = bisect_left(hops, start)
         if index == len(hops):
             return None
-        key = (number, index)
+        key = (group_index, index)
         parts: list[Partial] | None = self._decoded.get(key)
         if parts is None:
             (offset,) = _OFFSET.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
             source = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
-            algebras = self.slots.groups[number].algebras
+            algebras = self.slots.groups[group_index].algebras
             parts = [algebra.read(source) for algebra in algebras]
             if self._is_head and index + 1 < len(hops):
-                latest = self.since(number, hops[-1]) or ()
+                latest = self.since(group_index, hops[-1]) or ()
                 parts = [a.merge(x, y) for a, x, y in zip(algebras, parts, latest, strict=True)]
             self._decoded[key] = parts
         return parts
 
     def locate_since(
-        self, number: int, start: int, buffers: list[bytes], offsets: list[int]
+        self, group_index: int, start: int, buffers: list[bytes], offsets: list[int]
     ) -> None:
-        """Appends the bytes and offsets of the partials that ``since`` would merge, if any."""
-        data, block_start = self._data, self._blocks[number]
-        if block_start + _OFFSET_BYTES == self._blocks[number + 1]:
+        """Appends the location of each partial from ``start`` on to ``buffers`` and ``offsets``."""
+        data, block_start = self._data, self._blocks[group_index]
+        if block_start + _OFFSET_BYTES == self._blocks[group_index + 1]:
             return
         count, earliest = _HOPS_HEADER.unpack_from(data, block_start)
         offset_table = block_start + _OFFSET_BYTES + _HOP_BYTES * count
@@ -289,13 +289,13 @@ class OpenCell:
             buffers.append(data)
             offsets.append(partials + _OFFSET.unpack_from(data, partials - _OFFSET_BYTES)[0])
 
-    def locate_unwindowed(self, number: int, buffers: list[bytes], offsets: list[int]) -> None:
-        """Appends the bytes and offset of a group without a window, unless it is empty.
+    def locate_unwindowed(self, group_index: int, buffers: list[bytes], offsets: list[int]) -> None:
+        """Appends a non-empty unwindowed group's location to ``buffers`` and ``offsets``.
 
         The group's data starts with the newest event times.
         """
-        start = self._blocks[number]
-        if start != self._blocks[number + 1]:
+        start = self._blocks[group_index]
+        if start != self._blocks[group_index + 1]:
             buffers.append(self._data)
             offsets.append(start)
 
@@ -345,9 +345,9 @@ def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]
     return out.done()
 
 
-def _pack_future_events(waiting: FutureEvents) -> bytes:
+def _pack_future_events(future_events: FutureEvents) -> bytes:
     out = BinaryWriter()
-    _write_future_events(waiting, out)
+    _write_future_events(future_events, out)
     return out.done()
 
 
@@ -367,9 +367,9 @@ def _read_tile(slot: CompiledAggregation, source: BinaryReader) -> Partial:
     return slot.algebra.read(source)
 
 
-def _write_future_events(waiting: FutureEvents, out: BinaryWriter) -> None:
-    out.whole(len(waiting))
-    for order, values in sorted(waiting, key=lambda event: (event[0][:2], repr(event))):
+def _write_future_events(future_events: FutureEvents, out: BinaryWriter) -> None:
+    out.whole(len(future_events))
+    for order, values in sorted(future_events, key=lambda event: (event[0][:2], repr(event))):
         out.value(list(order))
         out.whole(len(values))
         for value in values:
@@ -432,7 +432,7 @@ def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
 
 
 def suffixes(group: AggregationGroup, tiles: Tiles, hops: Sequence[int]) -> list[bytes]:
-    """Returns the group's packed partials for each hop, merged with those of all later ``hops``."""
+    """Returns packed suffix aggregates: each hop's partials merged with all later hops."""
     if not hops:
         return []
     columns = [
@@ -449,9 +449,9 @@ def pack_hops(hops: Sequence[int], parts: Sequence[bytes]) -> bytes:
     ``last``, are stored only once.
     """
     count, offsets, unique_parts, end = len(hops), [], [], 0
-    for part, following in zip_longest(parts, parts[1:]):
+    for part, next_part in zip_longest(parts, parts[1:]):
         offsets.append(end)
-        if part != following:
+        if part != next_part:
             unique_parts.append(part)
             end += len(part)
     offsets += [end] * (count - len(offsets))

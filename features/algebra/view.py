@@ -32,7 +32,7 @@ Mask = npt.NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class EventRow:
-    """One event for one view: the entity's key, its sort key, and a value for each aggregation."""
+    """An event reduced to its entity key, sort key and one input value per aggregation."""
 
     key: bytes
     order: Order

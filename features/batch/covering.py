@@ -1,4 +1,4 @@
-"""Vectorized sums and extremes over the intervals that cover each query (spine row)."""
+"""Vectorized sums and maxima over the event intervals that cover each query (spine row)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ def count(intervals: Intervals) -> Ints:
 
 
 def total(intervals: Intervals, weights: Ints) -> Ints:
-    """Sums the weights that cover each query, modulo 2**64 (exact if the sum fits int64)."""
+    """Sums the weights of the intervals that cover each query.
+
+    Arithmetic is modulo 2**64, so the result is exact if the sum fits in int64.
+    """
     change = np.zeros(intervals.size + 1, dtype=np.int64)
     np.add.at(change, intervals.first, weights)
     np.subtract.at(change, intervals.end, weights)
@@ -91,9 +94,9 @@ def _log2(lengths: Ints) -> np.ndarray[tuple[int], np.dtype[np.int8]]:
 def _merge_top_k(a: Ints, b: Ints) -> Ints:
     if a.shape[1] == 1:
         return np.maximum(a, b)
-    together = -np.sort(-np.concatenate([a, b], axis=1), axis=1)
-    together[:, 1:][together[:, 1:] == together[:, :-1]] = -1
-    return -np.sort(-together, axis=1)[:, : a.shape[1]]
+    candidates = -np.sort(-np.concatenate([a, b], axis=1), axis=1)
+    candidates[:, 1:][candidates[:, 1:] == candidates[:, :-1]] = -1
+    return -np.sort(-candidates, axis=1)[:, : a.shape[1]]
 
 
 def _top_k_by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:

@@ -69,10 +69,10 @@ def scale_floats(values: Floats) -> ScaledIntegers:
         return ScaledIntegers((np.ldexp(values, -lowest).astype(np.int64),), None, lowest)
     low = min(s.least for s in scales)
     parts = tuple(np.empty(len(values), dtype=np.int32) for _ in range(3))
-    place = np.empty(len(values), dtype=np.int16)
+    digit_offset = np.empty(len(values), dtype=np.int16)
     for block in blocks(len(values), _SPLIT_BATCH_SIZE):
-        place[block] = _fill_digits([part[block] for part in parts], values[block], low)
-    return ScaledIntegers(parts, place if place.any() else None, low)
+        digit_offset[block] = _fill_digits([part[block] for part in parts], values[block], low)
+    return ScaledIntegers(parts, digit_offset if digit_offset.any() else None, low)
 
 
 def scale_integers(values: Ints) -> ScaledIntegers:
@@ -85,23 +85,25 @@ def scale_integers(values: Ints) -> ScaledIntegers:
     return ScaledIntegers(_split_into_digits(values), None, 0)
 
 
-def square_exactly(whole: ScaledIntegers) -> ScaledIntegers:
+def square_exactly(integers: ScaledIntegers) -> ScaledIntegers:
     """Returns the exact square of each value."""
-    parts = whole.parts
+    parts = integers.parts
     if len(parts) == 1:
         greatest = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
         if 2 * greatest.bit_length() + len(parts[0]).bit_length() <= _SAFE_BITS:
-            return ScaledIntegers((parts[0] * parts[0],), None, 2 * whole.exponent)
+            return ScaledIntegers((parts[0] * parts[0],), None, 2 * integers.exponent)
         parts = _split_into_digits(parts[0])
-    place = None if whole.place is None else whole.place * np.int16(2)
-    return ScaledIntegers(_square_digits(parts), place, 2 * whole.exponent)
+    digit_offset = None if integers.place is None else integers.place * np.int16(2)
+    return ScaledIntegers(_square_digits(parts), digit_offset, 2 * integers.exponent)
 
 
 class _ExponentRange(NamedTuple):
-    """Binary exponents that describe a set of nonzero floats.
+    """The range of binary exponents in a set of nonzero floats.
 
-    ``lowest`` belongs to the largest power of two that divides them all, ``least`` to the smallest
-    float, and ``top`` to a power of two that exceeds them all.
+    Attributes:
+        lowest: The exponent of the largest power of two that divides every value.
+        least: The exponent of the smallest value.
+        top: The exponent of a power of two greater than every value.
     """
 
     lowest: int
@@ -111,8 +113,8 @@ class _ExponentRange(NamedTuple):
 
 def _scale(values: Floats) -> _ExponentRange | None:
     mantissas, exponents = _split(values)
-    present = mantissas != 0
-    mantissas, exponents = mantissas[present], exponents[present]
+    is_nonzero = mantissas != 0
+    mantissas, exponents = mantissas[is_nonzero], exponents[is_nonzero]
     if not len(mantissas):
         return None
     zeros = np.bitwise_count((mantissas & -mantissas) - 1)
@@ -132,13 +134,13 @@ def _split(values: Floats) -> tuple[Ints, Ints]:
 def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> Ints:
     """Fills ``parts`` with digits in units of ``2**low`` and returns the digit offsets."""
     mantissas, exponents = _split(values)
-    place, offset = np.divmod(np.where(mantissas == 0, 0, exponents - low), BITS)
+    digit_offset, offset = np.divmod(np.where(mantissas == 0, 0, exponents - low), BITS)
     lower = (mantissas & _MASK) << offset
     upper = ((mantissas >> BITS) << offset) + (lower >> BITS)
     signs = np.where(values < 0, -1, 1)
     for part, digit in zip(parts, (lower & _MASK, upper & _MASK, upper >> BITS), strict=True):
         np.multiply(digit, signs, out=part, casting="unsafe")
-    return place
+    return digit_offset
 
 
 def _split_into_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
@@ -200,11 +202,11 @@ def _propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
     return np.stack(digits), carry
 
 
-def map_blocks(size: int, work: Callable[[slice], Floats]) -> Floats:
-    """Calls ``work`` on successive slices of ``size`` items and concatenates the results."""
+def map_blocks(size: int, compute_block: Callable[[slice], Floats]) -> Floats:
+    """Applies ``compute_block`` to slices of ``range(size)`` and concatenates the results."""
     floats = np.empty(size, dtype=np.float64)
     for block in blocks(size, _ROUND_BATCH_SIZE):
-        floats[block] = work(block)
+        floats[block] = compute_block(block)
     return floats
 
 
@@ -213,10 +215,10 @@ def quotient(number: SignedDigits, exponent: int, divisors: Sequence[Ints] = ())
 
     Each divisor must be between 1 and 2**37. Overflow yields ±inf.
     """
-    digits, place, rest = _leading_digits(number.digits)
+    digits, digit_offset, has_remainder = _leading_digits(number.digits)
     for divisor in divisors:
-        rest |= _divide(digits, divisor)
-    size = _round_digits(digits, exponent + BITS * place, rest)
+        has_remainder |= _divide(digits, divisor)
+    size = _round_digits(digits, exponent + BITS * digit_offset, has_remainder)
     return np.where(number.negative, -size, size)
 
 
@@ -236,8 +238,10 @@ def _leading_digits(digits: Ints) -> tuple[Ints, Ints, Mask]:
     leading = np.take_along_axis(padded, rows, axis=0)
     below = np.logical_or.accumulate(is_set, axis=0)
     lowest = rows[-1]
-    rest = (lowest > 0) & np.take_along_axis(below, np.maximum(lowest - 1, 0)[None], axis=0)[0]
-    return leading, lowest - _SIGNIFICANT_DIGITS, rest
+    has_remainder = (lowest > 0) & np.take_along_axis(
+        below, np.maximum(lowest - 1, 0)[None], axis=0
+    )[0]
+    return leading, lowest - _SIGNIFICANT_DIGITS, has_remainder
 
 
 def _divide(digits: Ints, divisor: Ints) -> Mask:
@@ -250,39 +254,41 @@ def _divide(digits: Ints, divisor: Ints) -> Mask:
     return np.asarray(remainder != 0)
 
 
-def _round_digits(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
+def _round_digits(digits: Ints, exponent: Ints, has_remainder: Mask) -> Floats:
     """Rounds digits (most significant first) to floats, with ties to even.
 
-    ``exponent`` applies to the lowest digit. ``rest`` is true where a nonzero remainder follows.
-    The digits must hold at least 55 bits, or the entire number.
+    ``exponent`` applies to the lowest digit. ``has_remainder`` is true where a nonzero remainder
+    follows. The digits must hold at least 55 bits, or the entire number.
     """
     size = len(digits)
     lead = np.argmax(digits != 0, axis=0)
     padded = np.concatenate([digits, np.zeros((4, digits.shape[1]), dtype=np.int64)])
     a, b, c, d = np.take_along_axis(padded, lead + np.arange(4)[:, None], axis=0)
     below = np.logical_or.accumulate((padded != 0)[::-1], axis=0)[::-1]
-    rest = rest | np.take_along_axis(below, np.minimum(lead + 4, size + 3)[None], axis=0)[0]
+    has_remainder = (
+        has_remainder | np.take_along_axis(below, np.minimum(lead + 4, size + 3)[None], axis=0)[0]
+    )
     upper, lower = (a << BITS) | b, (c << BITS) | d
     length = np.frexp(upper.astype(np.float64))[1].astype(np.int64)
     shift = np.minimum(_SAFE_BITS - length, 2 * BITS)
     cut = 2 * BITS - shift
     mantissa = (upper << shift) | (lower >> cut)
-    rest |= (lower & ((1 << cut) - 1)) != 0
+    has_remainder |= (lower & ((1 << cut) - 1)) != 0
     with np.errstate(over="ignore"):  # beyond the range is infinite
-        return _apply_exponent(mantissa | rest, exponent + BITS * (size - 4 - lead) + cut)
+        return _apply_exponent(mantissa | has_remainder, exponent + BITS * (size - 4 - lead) + cut)
 
 
 def _apply_exponent(mantissa: Ints, exponent: Ints) -> Floats:
     """Returns ``mantissa · 2**exponent``. Mantissas are 0 or 62 bits, ending in a sticky bit."""
-    tiny = (mantissa != 0) & (exponent + _SAFE_BITS <= -1_022)
-    if not tiny.any():
+    is_subnormal = (mantissa != 0) & (exponent + _SAFE_BITS <= -1_022)
+    if not is_subnormal.any():
         return np.ldexp(mantissa.astype(np.float64), exponent)
     # Subnormal floats have fewer bits: rounding to 53 bits first would round twice.
-    drop = np.clip(-1_074 - exponent - 2, 0, _SAFE_BITS + 1)
-    quarters = (mantissa >> drop) | ((mantissa & ((1 << drop) - 1)) != 0)
-    whole = (quarters + 1 + ((quarters >> 2) & 1)) >> 2
+    dropped_bits = np.clip(-1_074 - exponent - 2, 0, _SAFE_BITS + 1)
+    quarters = (mantissa >> dropped_bits) | ((mantissa & ((1 << dropped_bits) - 1)) != 0)
+    rounded_mantissa = (quarters + 1 + ((quarters >> 2) & 1)) >> 2
     return np.where(
-        tiny,
-        np.ldexp(whole.astype(np.float64), -1_074),
-        np.ldexp(mantissa.astype(np.float64), np.where(tiny, 0, exponent)),
+        is_subnormal,
+        np.ldexp(rounded_mantissa.astype(np.float64), -1_074),
+        np.ldexp(mantissa.astype(np.float64), np.where(is_subnormal, 0, exponent)),
     )

@@ -61,7 +61,7 @@ def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> A
 
 
 def _find_register_changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
-    """Finds the queries at which registers start and stop holding at least each rank.
+    """Finds the queries at which HyperLogLog registers reach or drop below each rank.
 
     Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the
     previous one, so the total work is twice the number of events.
@@ -78,23 +78,23 @@ def _find_register_changes(intervals: Intervals, pair: Ints, rank: Ints) -> tupl
 
 
 def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
-    """Computes the estimate for each query, in batches."""
+    """Computes the HyperLogLog cardinality estimate for each query, in batches."""
     counts = np.empty(size, dtype=np.int64)
-    before = np.zeros(RANKS, dtype=np.int64)
+    previous_counts = np.zeros(RANKS, dtype=np.int64)
     for start in range(0, size, _BATCH_SIZE):
         end = min(start + _BATCH_SIZE, size)
-        at_least = _count_changes(entries, start, end) - _count_changes(exits, start, end)
-        at_least[0] += before
-        np.cumsum(at_least, axis=0, out=at_least)
-        before = at_least[-1].copy()
-        at_least[:, 0] = REGISTERS
-        at_least[:, :-1] -= at_least[:, 1:]
-        counts[start:end] = estimates(at_least)
+        register_counts = _count_changes(entries, start, end) - _count_changes(exits, start, end)
+        register_counts[0] += previous_counts
+        np.cumsum(register_counts, axis=0, out=register_counts)
+        previous_counts = register_counts[-1].copy()
+        register_counts[:, 0] = REGISTERS
+        register_counts[:, :-1] -= register_counts[:, 1:]
+        counts[start:end] = estimates(register_counts)
     return counts
 
 
 def _count_changes(changes: Ints, start: int, end: int) -> Ints:
-    """Counts the changes for queries ``[start, end)``, with shape (queries, RANKS)."""
+    """Counts register changes for queries in ``[start, end)``; the shape is (queries, RANKS)."""
     first, last = np.searchsorted(changes, [start * RANKS, end * RANKS])
     cells = changes[first:last] - start * RANKS
     return np.bincount(cells, minlength=(end - start) * RANKS).reshape(-1, RANKS)

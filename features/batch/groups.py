@@ -49,7 +49,7 @@ class GroupRows:
 def expand(
     intervals: Intervals, groups: Ints, entities: Ints, inner: GroupAggregator | None
 ) -> Iterator[GroupRows]:
-    """Yields the groups of every query, one batch of queries at a time.
+    """Yields batches of rows, with one row per (query, group) pair that has events.
 
     ``groups`` and ``entities`` hold one code per event.
     """
@@ -95,7 +95,7 @@ def _query_ranges(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
 def _expand_batch(
     intervals: Intervals, groups: Ints, pair: Ints, events: Ints, inner: GroupAggregator | None
 ) -> GroupRows:
-    """Expands one batch of events, which must be sorted by group."""
+    """Builds the (query, group) rows for one batch. The events must be sorted by group."""
     starts = run_starts(pair)
     low, high = _query_ranges(intervals, starts)
     lengths = high - low
@@ -106,13 +106,13 @@ def _expand_batch(
     shifted = Intervals(intervals.first + by_event, intervals.end + by_event, size)
     counts = covering.count(shifted)
     result = None if inner is None else inner(shifted, events)
-    question = np.arange(size) - np.repeat(shift, lengths)
+    query = np.arange(size) - np.repeat(shift, lengths)
     group = np.repeat(groups[starts], lengths)
     rows = np.flatnonzero(counts > 0)
-    rows = rows[argsort_by_code_and_time(question[rows], group[rows])]
+    rows = rows[argsort_by_code_and_time(query[rows], group[rows])]
     values = None if result is None else result.values.take(pa.array(rows))
     errors = None if result is None or result.errors is None else result.errors[rows]
-    return GroupRows(intervals.size, question[rows], group[rows], counts[rows], values, errors)
+    return GroupRows(intervals.size, query[rows], group[rows], counts[rows], values, errors)
 
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
@@ -127,15 +127,15 @@ def aggregate_by_group(
     return _concat_results(_build_group_maps(part, labels, is_count) for part in parts)
 
 
-def _build_group_maps(expanded: GroupRows, labels: pa.Array, is_count: bool) -> AggregateResult:
-    assert expanded.values is not None
-    errors = _exceeds_limit(expanded, MAX_GROUPS)
-    if expanded.failed is not None:
-        errors[expanded.question[expanded.failed]] = True
-    is_valid = np.asarray(expanded.values.is_valid().to_numpy(zero_copy_only=False))
-    items = expanded.values.filter(pa.array(is_valid))
+def _build_group_maps(group_rows: GroupRows, labels: pa.Array, is_count: bool) -> AggregateResult:
+    assert group_rows.values is not None
+    errors = _exceeds_limit(group_rows, MAX_GROUPS)
+    if group_rows.failed is not None:
+        errors[group_rows.question[group_rows.failed]] = True
+    is_valid = np.asarray(group_rows.values.is_valid().to_numpy(zero_copy_only=False))
+    items = group_rows.values.filter(pa.array(is_valid))
     return _as_map(
-        expanded.question[is_valid], labels, expanded.group[is_valid], items, errors, is_count
+        group_rows.question[is_valid], labels, group_rows.group[is_valid], items, errors, is_count
     )
 
 
@@ -147,17 +147,17 @@ def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> Aggrega
     )
 
 
-def _histogram(expanded: GroupRows, labels: pa.Array) -> AggregateResult:
-    errors = _exceeds_limit(expanded, MAX_HISTOGRAM)
+def _histogram(group_rows: GroupRows, labels: pa.Array) -> AggregateResult:
+    errors = _exceeds_limit(group_rows, MAX_HISTOGRAM)
     return _as_map(
-        expanded.question, labels, expanded.group, pa.array(expanded.counts), errors, True
+        group_rows.question, labels, group_rows.group, pa.array(group_rows.counts), errors, True
     )
 
 
 def quantiles(
     shares: tuple[float, ...], intervals: Intervals, values: pa.Array, entities: Ints
 ) -> AggregateResult:
-    """Returns nearest-rank quantiles as bucket midpoints, or null without values."""
+    """Returns nearest-rank quantiles as bucket midpoints, or null if a query has no values."""
     buckets = np.array([bucket_of(v) for v in values.to_pylist()], dtype=np.int64)
     distinct, codes = np.unique(buckets, return_inverse=True)
     midpoints = np.array([bucket_midpoint(int(b)) for b in distinct], dtype=np.float64)
@@ -166,14 +166,21 @@ def quantiles(
 
 
 def _quantiles(
-    fractions: tuple[float, ...], expanded: GroupRows, midpoints: Floats
+    fractions: tuple[float, ...], group_rows: GroupRows, midpoints: Floats
 ) -> AggregateResult:
-    totals = np.bincount(expanded.question, weights=expanded.counts, minlength=expanded.size)
-    running = np.cumsum(expanded.counts)
-    starts = np.searchsorted(expanded.question, np.arange(expanded.size))
-    before = np.concatenate([[0], running])[starts]
+    totals = np.bincount(group_rows.question, weights=group_rows.counts, minlength=group_rows.size)
+    cumulative_counts = np.cumsum(group_rows.counts)
+    starts = np.searchsorted(group_rows.question, np.arange(group_rows.size))
+    preceding_counts = np.concatenate([[0], cumulative_counts])[starts]
     columns = [
-        _compute_quantile(q, totals.astype(np.int64), running, before, midpoints, expanded.group)
+        _compute_quantile(
+            q,
+            totals.astype(np.int64),
+            cumulative_counts,
+            preceding_counts,
+            midpoints,
+            group_rows.group,
+        )
         for q in fractions
     ]
     present = np.flatnonzero(totals > 0)
@@ -185,22 +192,34 @@ def _quantiles(
 
 
 def _compute_quantile(
-    quantile: float, totals: Ints, running: Ints, before: Ints, midpoints: Floats, group: Ints
+    quantile: float,
+    totals: Ints,
+    cumulative_counts: Ints,
+    preceding_counts: Ints,
+    midpoints: Floats,
+    group: Ints,
 ) -> Floats:
     ranks = np.array([nearest_rank(quantile, int(n)) for n in totals], dtype=np.int64)
     if not len(group):
         return np.zeros(len(totals))
-    return midpoints[group[np.minimum(np.searchsorted(running, before + ranks), len(group) - 1)]]
+    return midpoints[
+        group[
+            np.minimum(np.searchsorted(cumulative_counts, preceding_counts + ranks), len(group) - 1)
+        ]
+    ]
 
 
-def _exceeds_limit(expanded: GroupRows, bound: int) -> Mask:
-    return np.asarray(np.bincount(expanded.question, minlength=expanded.size) > bound)
+def _exceeds_limit(group_rows: GroupRows, bound: int) -> Mask:
+    return np.asarray(np.bincount(group_rows.question, minlength=group_rows.size) > bound)
 
 
 def _as_map(
     query: Ints, labels: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
 ) -> AggregateResult:
-    """Builds one map per query. Errors are null, as are empty maps unless they hold counts."""
+    """Builds one Arrow map per query.
+
+    Failed queries are null. Empty maps are also null, except for count aggregations.
+    """
     is_valid = ~errors[query] if len(query) else np.zeros(0, dtype=bool)
     query, keys = query[is_valid], labels.take(pa.array(group[is_valid]))
     sizes = np.bincount(query, minlength=len(errors))

@@ -1,4 +1,4 @@
-"""Sorts the events relevant to a spine and finds the queries that see each event."""
+"""Sorts the events relevant to a spine and determines which queries each event is visible to."""
 
 from __future__ import annotations
 
@@ -59,17 +59,17 @@ class EventHistory:
         codes, times = codes[rows], moments.happened[rows]
         is_tied = _order_ties(rows, codes, times, moments)
         bounds = bounds_of(codes, len(questions.bounds) - 1)
-        seen = _count_events_before(
+        events_before = _count_events_before(
             questions, bounds, times, questions.times, after_equal=inclusive
         )
         # An event counts from the first query with more events before it than its number.
-        first = count_up_to(seen, len(rows))
+        first = count_up_to(events_before, len(rows))
         if moments.entered is not moments.happened:
             _delay_late_events(first, codes, times, moments.entered[rows], questions, inclusive)
         return cls(rows, codes, times, is_tied, first, questions, bounds)
 
     def covering(self, window: int | None, hop: int | None) -> VisibleEvents:
-        """Returns the events that at least one query sees. ``window`` and ``hop`` are in µs."""
+        """Returns the events visible to at least one query. ``window`` and ``hop`` are in µs."""
         if (window, hop) not in self._covering:
             end = self._end(window, hop)
             intervals = Intervals(self.first, end, self.questions.size)
@@ -110,7 +110,7 @@ class VisibleEvents:
 
     @cached_property
     def latest(self) -> Ints:
-        """The index of the last event that each query sees, or −1 if it sees none."""
+        """The index of each query's latest visible event, or −1 if no event is visible."""
         return latest(self.intervals)
 
     @cached_property
@@ -138,10 +138,10 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> 
     is_tied = _equals_previous(codes) & _equals_previous(times)
     keys: tuple[Ints | Mask, ...] = (timings.available,)
     if timings.sequence is not None:
-        is_known = np.asarray(timings.sequence.is_valid().to_numpy(zero_copy_only=False))
-        keys = (numbers_or_ranks(timings.sequence), is_known, *keys)
+        has_sequence = np.asarray(timings.sequence.is_valid().to_numpy(zero_copy_only=False))
+        keys = (numbers_or_ranks(timings.sequence), has_sequence, *keys)
     if is_tied.any():
-        resort_runs(rows, is_tied, lambda some: [key[some] for key in keys])
+        resort_runs(rows, is_tied, lambda tied_rows: [key[tied_rows] for key in keys])
         for key in keys:
             is_tied &= _equals_previous(key[rows])
     return is_tied
@@ -150,7 +150,7 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> 
 def _delay_late_events(
     first: Ints, codes: Ints, times: Ints, visible_at: Ints, queries: SpineQueries, inclusive: bool
 ) -> None:
-    """Updates ``first`` in place for events that become available after their event time."""
+    """Advances ``first`` in place, so that late events are invisible until they are available."""
     late = np.flatnonzero(visible_at > times)
     if len(late):
         end = queries.bounds[codes[late] + 1]

@@ -63,7 +63,9 @@ def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa
 def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
     """Returns a spine column in its declared type. Raises BadInput on a type mismatch."""
     if name not in spine.column_names:
-        raise BadInput(f"the spine has no column {name!r}", "Add it, or use another column.")
+        raise BadInput(
+            f"the spine has no column {name!r}", "Add the column, or specify a different one."
+        )
     column = spine.column(name)
     if pa.types.is_null(column.type):
         return pa.nulls(spine.num_rows, to_arrow(dtype))
@@ -75,8 +77,8 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
             return pa.nulls(spine.num_rows, to_arrow(dtype))
         example = f"{column[int(is_missing.argmin())].as_py()!r:.80}"
         raise BadInput(
-            f"the spine's column {name!r}: {error.what} (its first value is {example})",
-            error.hint or f"Cast it to {dtype}.",
+            f"invalid spine column {name!r}: {error.what} (first value: {example})",
+            error.hint or f"Cast the column to {dtype}.",
         ) from None
 
 
@@ -131,7 +133,9 @@ def assemble(
                 bad.count(request.view.name, AsOf({name: values}, masks))
     for output in plan.outputs:
         if output.column in spine.column_names:
-            raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")
+            raise BadInput(
+                f"the spine already has a column {output.column!r}", "Rename the spine column."
+            )
     for output in plan.outputs:
         column = features[f"@{output.view}:{output.feature}"]
         spine = spine.append_column(output.column, column)

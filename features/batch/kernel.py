@@ -144,7 +144,7 @@ def _event_timings(source: Source, events: pa.Table, known_from: Ints) -> EventT
 def _compute_aggregations(
     algebra: ViewAlgebra, events: pa.Table, history: EventHistory
 ) -> Iterator[tuple[CompiledAggregation, AggregateResult]]:
-    """Yields each aggregation's results, sharing work within an expression and window."""
+    """Yields each aggregation's results, reusing work for the same expression and window."""
     columns = typed_columns(events, algebra.source, algebra.columns)
     for windows in _group_by_expression(algebra.slots):
         inputs = windows[0][0].take(columns, events.num_rows)

@@ -31,16 +31,16 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     if keys >= 1 << _KEY_BITS:
         return np.lexsort((times, codes))
     row_bits = size.bit_length()
-    dropped = max(0, keys.bit_length() + row_bits - _KEY_BITS)
+    dropped_bits = max(0, keys.bit_length() + row_bits - _KEY_BITS)
     packed = np.empty(size, dtype=np.int64)
     for block in blocks(size):
         key = codes[block] * span + (times[block] - low)
-        packed[block] = ((key >> dropped) << row_bits) | np.arange(block.start, block.stop)
+        packed[block] = ((key >> dropped_bits) << row_bits) | np.arange(block.start, block.stop)
     packed.sort(kind="stable")  # much faster if runs are sorted, as in the files of a table
-    joined = _find_ties(packed, row_bits) if dropped else None
+    is_tied = _find_ties(packed, row_bits) if dropped_bits else None
     packed &= (1 << row_bits) - 1
-    if joined is not None:
-        resort_runs(packed, joined, lambda some: (times[some], codes[some]))
+    if is_tied is not None:
+        resort_runs(packed, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
     return packed
 
 
@@ -67,11 +67,11 @@ def _change_mask(*columns: Ints) -> Mask:
 
 def _find_ties(packed: Ints, row_bits: int) -> Mask:
     """Returns a mask of adjacent row pairs with equal keys."""
-    joined = np.empty(len(packed) - 1, dtype=bool)
-    for block in blocks(len(joined)):
+    is_tied = np.empty(len(packed) - 1, dtype=bool)
+    for block in blocks(len(is_tied)):
         after = packed[block.start + 1 : block.stop + 1]
-        joined[block] = (packed[block] ^ after) >> row_bits == 0
-    return joined
+        is_tied[block] = (packed[block] ^ after) >> row_bits == 0
+    return is_tied
 
 
 def blocks(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
@@ -79,19 +79,19 @@ def blocks(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
     return (slice(i, min(i + max_rows, size)) for i in range(0, size, max_rows))
 
 
-def resort_runs(order: Ints, joined: Mask, keys: Callable[[Ints], Sequence[Ints | Mask]]) -> None:
-    """Sorts runs of tied rows in place. ``joined`` marks rows tied with the previous row.
+def resort_runs(order: Ints, is_tied: Mask, keys: Callable[[Ints], Sequence[Ints | Mask]]) -> None:
+    """Sorts runs of tied rows in place. ``is_tied`` marks rows tied with the previous row.
 
     ``keys`` returns the keys of some rows, the least significant first as in ``lexsort``. Rows with
     equal keys keep their order.
     """
     member = np.zeros(len(order), dtype=bool)
-    member[1:] = joined
-    member[:-1] |= joined
+    member[1:] = is_tied
+    member[:-1] |= is_tied
     positions = np.flatnonzero(member)
     if len(positions):
         starts = np.ones(len(order), dtype=bool)
-        starts[1:] = ~joined
+        starts[1:] = ~is_tied
         run = np.cumsum(starts[positions])
         rows = order[positions]
         order[positions] = rows[np.lexsort((*keys(rows), run))]

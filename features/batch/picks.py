@@ -125,7 +125,7 @@ def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> In
 
 
 def as_lists(events: Ints, values: pa.Array) -> pa.Array:
-    """Converts event indices (queries, k), padded with −1, to value lists; null if empty."""
+    """Gathers one list of values per query from −1-padded event indices. Empty lists are null."""
     is_present = events >= 0
     sizes = is_present.sum(axis=1)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)

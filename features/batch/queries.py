@@ -1,9 +1,9 @@
-"""A spine's queries, and the interval of queries that sees each event.
+"""Represents spine rows as queries, and events as intervals of query indices.
 
-A query is a spine row with a key and a time. Queries are sorted by (entity, time), so
-an event counts for a run of them: from the first after both its event time and its available time
-to the last before its hop leaves the window. Every event is therefore an interval of query
-numbers, and an aggregation is a sum or an extreme over the intervals that cover a query.
+A query is a spine row with a key and a timestamp. Queries are sorted by (entity, time), so each
+event contributes to a contiguous range of queries. The range starts once both the event time and
+the available time have passed, and ends when the event's hop leaves the window. An aggregation is
+then a sum, minimum or maximum over the intervals that cover a query.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ Mask = npt.NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Intervals:
-    """Events as half-open intervals ``[first, end)`` of query indices; ``size`` queries.
+    """The half-open range ``[first, end)`` of query indices that each event contributes to.
 
-    ``first`` is at most ``end``; if they are equal, the event counts for no query. Events are
-    sorted by entity, then by event time, so within an entity ``end`` never decreases.
+    ``size`` is the total number of queries. ``first`` never exceeds ``end``, and the range may be
+    empty. Events are sorted by entity and event time, so ``end`` never decreases within an entity.
     """
 
     first: Ints
@@ -51,7 +51,7 @@ def _is_sorted(numbers: Ints) -> bool:
 
 
 def count_up_to(numbers: Ints, size: int) -> Ints:
-    """For each i in ``range(size)``, counts the numbers that are at most i."""
+    """Returns cumulative counts: how many ``numbers`` are <= i, for each i in ``range(size)``."""
     counts = np.bincount(numbers, minlength=size + 1)[:size]
     return np.cumsum(counts, out=counts)
 
@@ -155,7 +155,7 @@ def _renumber(codes: Ints, distinct: Ints) -> Ints:
 
 
 def numbers_of(array: Any) -> Ints:
-    """Converts an Arrow column of integers or times to int64, with 0 for null."""
+    """Converts an Arrow integer or timestamp column to int64, replacing nulls with 0."""
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())
     return np.asarray(pc.fill_null(array, 0).to_numpy(zero_copy_only=False), dtype=np.int64)

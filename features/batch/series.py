@@ -55,39 +55,41 @@ class WindowSeries:
 
     def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
         assert self._inputs.groups is not None
-        chosen = self._events
-        names = self._inputs.groups.take(pa.array(chosen.rows))
+        visible_events = self._events
+        names = self._inputs.groups.take(pa.array(visible_events.rows))
         if names.null_count:
             # Only failed events can lack a group; they are handled separately.
-            is_known = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
-            chosen, names = chosen.chosen(is_known), names.drop_null()
+            has_group = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
+            visible_events, names = visible_events.chosen(has_group), names.drop_null()
 
-        def inner(of_group: Intervals, events: Ints) -> AggregateResult:
+        def inner(group_intervals: Intervals, events: Ints) -> AggregateResult:
             if self._inputs.values is None:
-                return count_events(of_group)
-            covered = chosen.chosen(events).over(of_group)
+                return count_events(group_intervals)
+            covered = visible_events.chosen(events).over(group_intervals)
             return _KINDS[slot.spec.kind](slot.spec, self._with_values(covered))
 
-        entities = self._history.codes[chosen.events]
-        return groups.aggregate_by_group(chosen.intervals, names, entities, inner, slot.is_count)
+        entities = self._history.codes[visible_events.events]
+        return groups.aggregate_by_group(
+            visible_events.intervals, names, entities, inner, slot.is_count
+        )
 
     @cached_property
     def _values(self) -> EventValues:
         return self._with_values(self._events)
 
-    def _with_values(self, covered: VisibleEvents) -> EventValues:
+    def _with_values(self, visible_events: VisibleEvents) -> EventValues:
         assert self._inputs.values is not None
-        non_null = self._drop_nulls(covered)
+        non_null = self._drop_nulls(visible_events)
         signs = _select_signs(self._inputs.signs, non_null)
         return EventValues(non_null, self._history, self._inputs.values, signs)
 
-    def _drop_nulls(self, covered: VisibleEvents) -> VisibleEvents:
+    def _drop_nulls(self, visible_events: VisibleEvents) -> VisibleEvents:
         """Filters out events whose value is null."""
         values = self._inputs.values
         if values is None or not values.null_count:
-            return covered
+            return visible_events
         valid = np.asarray(values.is_valid().to_numpy(zero_copy_only=False))
-        return covered.chosen(valid[covered.rows])
+        return visible_events.chosen(valid[visible_events.rows])
 
     @cached_property
     def _failed_events(self) -> VisibleEvents | None:
@@ -115,22 +117,26 @@ class WindowSeries:
         age = self._history.questions.times - self._history.times[newest]
         return np.asarray((newest >= 0) & (age > self._ttl))
 
-    def _newest(self, covered: VisibleEvents) -> Ints:
-        newest = covered.latest
-        if isinstance(covered.events, slice) or not len(covered.events):
+    def _newest(self, visible_events: VisibleEvents) -> Ints:
+        newest = visible_events.latest
+        if isinstance(visible_events.events, slice) or not len(visible_events.events):
             return newest
-        return np.where(newest < 0, -1, covered.events[newest])
+        return np.where(newest < 0, -1, visible_events.events[newest])
 
 
 class EventValues:
     """Non-null event values. ``signs`` is −1 for retractions."""
 
     def __init__(
-        self, covered: VisibleEvents, history: EventHistory, values: pa.Array, signs: Ints | None
+        self,
+        visible_events: VisibleEvents,
+        history: EventHistory,
+        values: pa.Array,
+        signs: Ints | None,
     ) -> None:
-        self.intervals = covered.intervals
+        self.intervals = visible_events.intervals
         self.signs = signs
-        self._covered = covered
+        self._covered = visible_events
         self._history = history
         self._by_row = values
 
@@ -152,11 +158,15 @@ class EventValues:
 
     def ends(self, kind: str, k: int | None) -> AggregateResult:
         """Returns the first or last value per query, or a list of ``k`` values."""
-        covered = self._sorted_events
+        visible_events = self._sorted_events
         if kind == "last" and k is None:
-            return AggregateResult(picks.values_at(covered.latest_rows, self._by_row))
-        events = picks.end_events(kind, k or 1, covered.intervals)
-        rows = np.where(events < 0, -1, covered.rows[events]) if len(covered.rows) else events
+            return AggregateResult(picks.values_at(visible_events.latest_rows, self._by_row))
+        events = picks.end_events(kind, k or 1, visible_events.intervals)
+        rows = (
+            np.where(events < 0, -1, visible_events.rows[events])
+            if len(visible_events.rows)
+            else events
+        )
         if k is None:
             row = pa.array(rows[:, 0], mask=rows[:, 0] < 0)
             return AggregateResult(picks.values_at(row, self._by_row))
@@ -174,10 +184,10 @@ class EventValues:
 
     def _find_ties(self) -> Mask:
         """Marks events that tie with the previous event and must be ordered by value."""
-        joined = self._history.joined
-        if not joined.any():
+        is_tied = self._history.joined
+        if not is_tied.any():
             return np.zeros(max(len(self._covered.rows) - 1, 0), dtype=bool)
-        run = np.cumsum(np.concatenate([[0], ~joined]))[self._covered.events]
+        run = np.cumsum(np.concatenate([[0], ~is_tied]))[self._covered.events]
         return np.asarray(run[1:] == run[:-1])
 
     def _ranks(self, events: Ints) -> Sequence[Ints]:
@@ -213,8 +223,8 @@ _KINDS: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {
 }
 
 
-def _select_signs(signs: Ints | None, covered: VisibleEvents) -> Ints | None:
-    return None if signs is None else signs[covered.rows]
+def _select_signs(signs: Ints | None, visible_events: VisibleEvents) -> Ints | None:
+    return None if signs is None else signs[visible_events.rows]
 
 
 def _mask_out(result: AggregateResult, mask: Mask | None) -> AggregateResult:

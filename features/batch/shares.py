@@ -49,10 +49,10 @@ from tondo.features.values.windows import floor_to, window_start
 
 @dataclass(frozen=True, slots=True)
 class EventRuns:
-    """An aggregation's input events, in time-sorted runs that begin at ``starts``.
+    """An aggregation's input events, grouped into contiguous runs sorted by time.
 
-    ``rows`` are their positions in ``columns`` and ``values``, where none of their values is null.
-    ``times`` are their event times (µs).
+    ``starts`` contains each run's start index. ``rows`` indexes into ``columns`` and ``values``,
+    and only selects non-null values. ``times`` contains the event times (µs).
     """
 
     slot: CompiledAggregation
@@ -70,7 +70,7 @@ class EventRuns:
 
     def numbers(self) -> npt.NDArray[Any]:
         """Returns the values in run order, with timestamps in µs and −0.0 normalized."""
-        assert self.values is not None, "only counts have no values"
+        assert self.values is not None, "all aggregations except count require values"
         values = self.values.take(pa.array(self.rows))  # nulls would turn all into floats
         values = values.cast(pa.int64()) if self.slot.dtype == "time" else values
         numbers = np.asarray(values.to_numpy(zero_copy_only=False))
@@ -135,7 +135,7 @@ def _extremes(runs: EventRuns) -> list[Partial]:
 
 
 def _first_last_partials(runs: EventRuns) -> list[Partial]:
-    """Computes first/last partials, merging only events that could be among the k."""
+    """Computes first-k or last-k partials, skipping events that cannot be in the result."""
     k, times = runs.slot.spec.k or 1, runs.times
     sizes = runs.ends - runs.starts
     if runs.slot.spec.kind == "last":
@@ -168,7 +168,7 @@ def _merge_runs(runs: EventRuns, partials: list[Partial], starts: Ints) -> list[
 
 
 def _python_values(runs: EventRuns, rows: Ints) -> list[Any]:
-    assert runs.values is not None, "only counts have no values"
+    assert runs.values is not None, "all aggregations except count require values"
     return to_plain_list(runs.values.take(pa.array(rows)), runs.slot.dtype)
 
 
@@ -228,7 +228,7 @@ class TileUpdates:
 
     @property
     def touched(self) -> set[bytes]:
-        """The entities that the block changes."""
+        """The keys of the entities affected by these updates."""
         return {*self.keys, *(row.key for row in self.waiting)}
 
     def add_to(self, states: Mapping[bytes, EntityState]) -> None:
@@ -277,7 +277,7 @@ class _EventBlock:
     rows: Ints
     entities: Ints
 
-    def shares(self, slot: CompiledAggregation, settled: int | None) -> list[TileUpdate]:
+    def shares(self, slot: CompiledAggregation, min_query_time: int | None) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
         by_column = VECTORIZED_AGGREGATORS.get(type(slot.inner))
@@ -287,8 +287,8 @@ class _EventBlock:
         mask = inputs.chosen[self.rows]
         if inputs.values is not None and inputs.values.null_count:
             mask &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
-        if settled is not None and slot.window is not None and slot.hop is not None:
-            mask &= self.times[self.rows] >= window_start(settled, slot.window, slot.hop)
+        if min_query_time is not None and slot.window is not None and slot.hop is not None:
+            mask &= self.times[self.rows] >= window_start(min_query_time, slot.window, slot.hop)
         rows, entities = self.rows[mask], self.entities[mask]
         if not len(rows):
             return []

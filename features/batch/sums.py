@@ -34,7 +34,10 @@ _MAX_SAFE_EXPONENT = 900
 
 @dataclass(frozen=True, slots=True)
 class AggregateResult:
-    """One value per query. ``errors`` marks values that could not be computed and are null."""
+    """An aggregation's result, with one value per query.
+
+    ``errors`` marks the values that are null because they could not be computed.
+    """
 
     values: pa.Array
     errors: Mask | None = None
@@ -81,10 +84,10 @@ class Sums:
 
         def block_variance(block: slice) -> Floats:
             n = counts[block]
-            spread = _variance_numerator(
+            numerator = _variance_numerator(
                 n, _slice_columns(self._totals, block), _slice_columns(squares, block)
             )
-            return quotient(resolve_carries(spread), exponent, (n, n - 1))
+            return quotient(resolve_carries(numerator), exponent, (n, n - 1))
 
         variances = map_blocks(len(counts), block_variance)
         if not self._finite.all():
@@ -142,10 +145,12 @@ class Sums:
         return np.where(has_nan | (has_pos_inf & has_neg_inf), math.nan, sums)
 
 
-def _totals(intervals: Intervals, whole: ScaledIntegers, signs: Ints | None = None) -> list[Ints]:
+def _totals(
+    intervals: Intervals, integers: ScaledIntegers, signs: Ints | None = None
+) -> list[Ints]:
     return [
         covering.total(intervals, digit if signs is None else digit * signs)
-        for digit in whole.digits()
+        for digit in integers.digits()
     ]
 
 
@@ -174,13 +179,13 @@ def _variance_numerator(
     """Returns the digits of n·Σx² − (Σx)², before carry propagation."""
     total, square = resolve_carries(totals).digits, resolve_carries(squares).digits
     size = max(len(square), 2 * len(total) - 1)
-    spread = [np.zeros_like(counts) for _ in range(size)]
+    numerator = [np.zeros_like(counts) for _ in range(size)]
     for i, digit in enumerate(square):
-        spread[i] += counts * digit
+        numerator[i] += counts * digit
     for i, left in enumerate(total):
         for j, right in enumerate(total):
-            spread[i + j] -= left * right
-    return spread
+            numerator[i + j] -= left * right
+    return numerator
 
 
 def _to_int64(totals: Sequence[Ints], empty: Mask) -> AggregateResult:
@@ -198,7 +203,7 @@ def _to_int64(totals: Sequence[Ints], empty: Mask) -> AggregateResult:
 
 
 def _fits_int64(number: SignedDigits) -> Mask:
-    """Whether each number fits into int64; digit 2 begins at bit 52."""
+    """Returns a mask of the numbers that fit in int64. Digit 2 starts at bit 52."""
     digits, limit = number.digits, 1 << (63 - 2 * BITS)
     is_int64_min = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)
     fits = (digits[2] < limit) | is_int64_min

@@ -49,7 +49,7 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     events = events_table(view.source, rows, view.source.view_columns)
     for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
         if missing := events.column(name).null_count:
-            _log.warning("%d of the rows have no %s, so features do not count them", missing, name)
+            _log.warning("ignoring %d row(s) where column %s is null", missing, name)
     columns = dict(zip(view.entity.keys, _resolve_key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
@@ -66,7 +66,10 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     row = read_row("row", row, {*view.request, *reads})
     for name in (*view.request, *sorted(reads)):
         if name not in row:
-            raise BadInput(f"{view.name} requires {name!r} in the row", "Use None for null.")
+            raise BadInput(
+                f"view {view.name} requires {name!r} in the row",
+                "Add the field; its value may be None.",
+            )
     row |= {name: from_timedelta(row[name]) for name in reads if isinstance(row[name], timedelta)}
     schema = dict(view.request)
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
@@ -101,19 +104,19 @@ def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
     if not (is_table(rows) and records):
         return records
     for name in sorted(needed - records[0].keys()):
-        hint = did_you_mean(name, records[0], "columns of the rows")
-        raise BadInput(f"the rows have no column {name!r}", hint)
+        hint = did_you_mean(name, records[0], "columns")
+        raise BadInput(f"column {name!r} not found in the input rows", hint)
     return [{name: value for name, value in row.items() if name in types} for row in records]
 
 
 def _parse_as_of(at: Any) -> int:
     timestamp: int | None = _coerce_value("at", python_value(at), "time")
     if timestamp is None:
-        raise BadInput(f"at: {at!r} is not a time", "Use a datetime with a time zone.")
+        raise BadInput(f"at: expected a timestamp, got {at!r}", "Use a datetime with a time zone.")
     earliest, latest = PLAUSIBLE_TIMES
     if isinstance(at, int) and timestamp % SECOND and earliest < timestamp * SECOND < latest:
         raise BadInput(
-            f"at: {at} looks like seconds, but a number is read as microseconds since 1970",
+            f"at: {at} looks like seconds, but numeric timestamps must be in epoch microseconds",
             "Use a datetime with a time zone.",
         )
     return timestamp
@@ -149,7 +152,7 @@ def _parse_time(field: str, value: str | date, format: Format) -> int | None:
         reason = (
             "is not a valid timestamp, or has no time zone"
             if isinstance(value, str)
-            else "is naive: it has no time zone"
+            else "is naive (has no time zone)"
         )
         hint = "Use a datetime with a time zone, such as tzinfo=UTC."
         raise BadInput(f"{field}: {value!r} {reason}", hint) from None
@@ -158,7 +161,7 @@ def _parse_time(field: str, value: str | date, format: Format) -> int | None:
 
 
 def _dtype_of_value(value: Any) -> DType:
-    """Infers the type of another view's feature from its value."""
+    """Infers the dtype of a referenced feature from the test value supplied for it."""
     if isinstance(value, np.ndarray):
         value = value.tolist()
     if value is None:
@@ -174,14 +177,18 @@ def _dtype_of_value(value: Any) -> DType:
 def events_table(
     source: Source, rows: Sequence[Mapping[str, Any]], types: Mapping[str, DType] | None = None
 ) -> pa.Table:
-    """Builds a table with ``types`` (default: the source's columns). Missing values are null.
+    """Builds an Arrow table from event rows, filling missing values with null.
 
-    Raises BadInput for a column that the source does not have, and for values of another type.
+    ``types`` defaults to the source's schema. Raises BadInput for unknown columns and type
+    mismatches.
     """
     types, time_column = types or source.columns, source.event_time
     for row in rows:
         if not isinstance(row, Mapping):
-            raise BadInput(f"{row!r} is not a row", "Pass each row as {'column': value}.")
+            raise BadInput(
+                f"invalid row: expected a mapping, got {row!r}",
+                "Pass each row as {'column': value}.",
+            )
         for name in row:
             if name not in types:
                 raise BadInput(
@@ -215,7 +222,10 @@ def _resolve_key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any)
         tuple(_coerce_value(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows
     }
     if len(keys) != 1:
-        raise BadInput(f"the rows belong to {len(keys)} entities", "Select an entity with key='…'.")
+        raise BadInput(
+            f"expected rows for one entity, got {len(keys)} entities",
+            "Select an entity with key='…'.",
+        )
     return keys.pop()
 
 

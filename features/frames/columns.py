@@ -140,7 +140,7 @@ def _from_arrow(name: str, values: Any) -> FrameColumn:
         if not pa.types.is_primitive(stored.type) or pa.types.is_interval(stored.type):
             pq.write_table(pa.table({name: stored[:1]}), pa.BufferOutputStream())
     except CONVERSION_ERRORS:
-        what = f"column {name!r} has the type {values.type}, which features cannot read"
+        what = f"column {name!r} has unsupported type {values.type}"
         problem = BadInput(what, "Convert the column to a numeric, string or timestamp type.")
         return FrameColumn(name, values, _to_strings(values.to_pylist()), problem=problem)
     return FrameColumn(name, values, stored, was_view=was_view)
@@ -194,8 +194,8 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
             return _from_arrow(name, pa.array(values))
     if types & {Duration, ScaledDuration} and not says_microseconds(name):
         logging.getLogger("tondo").warning(
-            "the column %r has durations, which are read as numbers of microseconds. For another "
-            "unit, divide them by it, as in days(7) / seconds(1).",
+            "column %r contains durations, which are converted to microseconds. To use another "
+            "unit, divide by that unit, as in days(7) / seconds(1).",
             name,
         )
     values = [python_value(value) for value in values]
@@ -240,7 +240,7 @@ def _candidate_converters(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.
     if kinds == {"uuid", "text"}:
         return [_elementwise(str)]
     if kinds == {"time"}:  # Arrow has no name for some zones
-        return [pa.array, _elementwise(lambda moment: moment.astimezone(UTC))]
+        return [pa.array, _elementwise(lambda timestamp: timestamp.astimezone(UTC))]
     return [pa.array, nan_as_null] if len(kinds) == 1 else []
 
 
@@ -268,10 +268,9 @@ def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     prefix = f"column {name!r}, row {bad}: {_short_repr.repr(value)}"
     if _try_to_array([value], _kinds([value])) is None:
         hint = "Use valid Unicode strings, timestamps, or numbers of at most 64 bits."
-        return BadInput(f"{prefix} is not a value that features can read", hint)
+        return BadInput(f"{prefix} is not a supported value", hint)
     first = next(each for each in values if each is not None and not is_nan(each))
     return BadInput(
-        f"{prefix} has a different type from the values before it, such as "
-        f"{_short_repr.repr(first)}",
+        f"{prefix} has a different type from earlier values, such as {_short_repr.repr(first)}",
         "Use one type for the whole column, and None for missing values.",
     )

@@ -1,4 +1,4 @@
-"""Writes in-memory rows to a file, and restores their original columns in a result."""
+"""Writes in-memory frames to files, and restores the caller's columns in result tables."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def stored_table(frame: Frame) -> pa.Table:
 
 
 def _untyped_if_empty(column: FrameColumn) -> FrameColumn:
-    """Gives an empty float column the null type, since float is only pandas' default."""
+    """Casts an empty float column to the null type, since float is just pandas' default dtype."""
     is_empty_float = not len(column.stored) and pa.types.is_floating(column.stored.type)
     return replace(column, stored=pa.nulls(0)) if is_empty_float else column
 
@@ -70,15 +70,15 @@ def restore_string_views(column: FrameColumn) -> FrameColumn:
 
 
 def check_readable(file_name: str, schema: pa.Schema, needed: Iterable[str]) -> None:
-    """Raises BadInput if a required column holds stringified, unconvertible values."""
-    marked = {
+    """Raises BadInput if a required column was marked as unreadable when the file was written."""
+    error_metadata = {
         field.name: field.metadata
         for field in schema
         if _ERROR_METADATA_KEY in (field.metadata or {})
     }
-    for name in match_columns(file_name, needed, schema.names).values() if marked else ():
-        if name in marked:
-            raise BadInput(*orjson.loads(marked[name][_ERROR_METADATA_KEY]))
+    for name in match_columns(file_name, needed, schema.names).values() if error_metadata else ():
+        if name in error_metadata:
+            raise BadInput(*orjson.loads(error_metadata[name][_ERROR_METADATA_KEY]))
 
 
 def with_row_numbers(frame: Frame) -> Frame:

@@ -103,10 +103,12 @@ def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict
     if is_table(row) and not (is_from("pandas", row, "Series") and _is_pandas_row(row)):
         rows = read_rows(row, needed)
         if len(rows) != 1:
-            raise BadInput(f"{name} has {len(rows)} rows, not one", "Pass one row at a time.")
+            raise BadInput(
+                f"{name} must contain exactly one row, got {len(rows)}", "Pass one row at a time."
+            )
         return rows[0]
     if (mapping := _to_mapping(row)) is None:
-        raise BadInput(f"{name} is of type {type(row).__name__}, not a row", _ROW_HINT)
+        raise BadInput(f"{name} must be a mapping, got {type(row).__name__}", _ROW_HINT)
     return {_name_of(column): python_value(value) for column, value in mapping.items()}
 
 
@@ -161,7 +163,7 @@ def _from_pandas(frame: Any) -> Frame:
             columns.append((label, values))
         elif not _values_equal(same_name_columns[0], values):
             raise BadInput(
-                f"the index {_name_of(label)!r} differs from the column of that name",
+                f"index {_name_of(label)!r} differs from the column with the same name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
             )
     return _from_columns(columns, len(frame))
@@ -194,8 +196,8 @@ def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
         )
         if not is_reordered:
             raise BadInput(
-                f"the series {name!r} and {first!r} have different indexes",
-                "Match them by index with pd.DataFrame(columns), or by position with "
+                f"series {name!r} and {first!r} have different indexes",
+                "Align them by index with pd.DataFrame(columns), or by position with "
                 "reset_index(drop=True) on each.",
             )
         aligned[name] = values.reindex(index)
@@ -222,7 +224,7 @@ def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
         return _from_rows([columns])
     if scalar_names:
         raise BadInput(
-            f"{scalar_names[0]!r} is a single value, but other columns are lists",
+            f"column {scalar_names[0]!r} is a single value, but other columns are lists",
             "Pass a list of values for each column. For one row, pass [{'column': value}].",
         )
     if columns and all(isinstance(values, Mapping) for values in columns.values()):
@@ -231,7 +233,7 @@ def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
         return _from_rows([{n: values.get(row) for n, values in columns.items()} for row in labels])
     for name, values in columns.items():
         if isinstance(values, Mapping | set | frozenset):
-            what = f"column {name!r} is a {type(values).__name__}, not a list of values"
+            what = f"column {name!r} must be a list of values, got {type(values).__name__}"
             raise BadInput(what, "Pass a list of values for each column, in row order.")
     sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _align_series(columns).items()}
     first = next(iter(sized), None)
@@ -261,7 +263,7 @@ def _to_mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
             description = repr(row)
             if len(description) > 80 or "\n" in description:
                 description = f"a value of type {type(row).__name__}"
-            raise BadInput(f"{description} is not a row", _ROW_HINT)
+            raise BadInput(f"invalid row: expected a mapping, got {description}", _ROW_HINT)
         mappings.append(mapping)
     return mappings
 

@@ -64,7 +64,7 @@ def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]
 
 
 class FreshnessGap:
-    """Measures, per request, the age of the oldest event missing from the served position."""
+    """Measures staleness per request: the age of the oldest event not yet in the served data."""
 
     def __init__(self, positions: Sequence[Position]) -> None:
         partitions = max((len(position.offsets) for position in positions), default=0)
@@ -101,10 +101,10 @@ class FreshnessGap:
 
     @property
     def is_streamed(self) -> bool:
-        """Whether any position has stream offsets."""
+        """Whether any of the served positions includes stream offsets."""
         return bool(self._offsets)
 
 
 def offset_of(position: Position, partition: int) -> int:
-    """Returns a position's offset in a partition, or 0 if it has none."""
+    """Returns the log offset that ``position`` records for ``partition``, or 0 if missing."""
     return position.offsets[partition] if partition < len(position.offsets) else 0

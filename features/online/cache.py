@@ -1,4 +1,7 @@
-"""A per-replica cache of decoded cells. It holds partial aggregates, so windows still slide."""
+"""A per-replica cache of decoded cells.
+
+The cache stores partial aggregates rather than final values, so windows keep sliding.
+"""
 
 from __future__ import annotations
 

@@ -21,7 +21,8 @@ from tondo.features.online.store import Version
 class TailFile:
     """The name, size and CRC-32 of a completed tail.
 
-    The size is in bytes for a file and in cells on a server. On a server the CRC-32 is 0.
+    File-based stores measure the size in bytes. Server-based stores measure it in cells and set the
+    CRC-32 to 0.
     """
 
     name: str
@@ -31,7 +32,10 @@ class TailFile:
 
 @dataclass(frozen=True, slots=True)
 class VersionEntry:
-    """A version and its pieces. ``heads`` lists each partition's head, or None if unwritten."""
+    """A catalog entry that links a version to its stored tail and heads.
+
+    ``heads`` contains each partition's head name, or None if that head has not been written.
+    """
 
     version: Version
     tail: TailFile | None = None
@@ -61,7 +65,7 @@ def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
 
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
-    """Returns the entries with ``name`` as a partition's head."""
+    """Returns a copy of the entries with the partition's head set to ``name``."""
     entry = entry_of(entries, version)
     heads = (*entry.heads[:partition], name, *entry.heads[partition + 1 :])
     return _upsert_entry(entries, dataclasses.replace(entry, heads=heads))
@@ -75,7 +79,8 @@ def with_current_version(entries: Entries, version: Version) -> Entries:
     entry = entry_of(entries, version)
     if entry.tail is None:
         raise NotFound(
-            f"version {version.number} of {version.view} has no tail", "Materialize the view first."
+            f"version {version.number} of {version.view} has no tail",
+            "Materialize the view first.",
         )
     others = (e for e in entries if e.tail or e.version.number > version.number)
     current = dataclasses.replace(entry, published=True)
@@ -112,7 +117,7 @@ def decode(raw: bytes) -> Entries:
     """Deserializes entries. Raises DamagedData on a checksum mismatch."""
     if zlib.crc32(raw[4:]).to_bytes(4, "big") != raw[:4]:
         raise DamagedData(
-            "the list of a view's versions is damaged",
+            "a view's version list is damaged",
             "Materialize the view into an empty online store.",
         )
     return tuple(
@@ -150,5 +155,5 @@ def check_partition(version: Version, partition: int) -> None:
     if not 0 <= partition < version.partitions:
         raise BadInput(
             f"version {version.number} of {version.view} has no partition {partition}",
-            f"Use one of its {version.partitions} partitions, numbered from 0.",
+            f"The partition number must be at least 0 and less than {version.partitions}.",
         )

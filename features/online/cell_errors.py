@@ -17,7 +17,10 @@ from tondo.features.online.views import ViewReader
 
 
 class CellErrors:
-    """Counts errors in a view's cells as of ``cut`` (UTC µs), reading only fallible features."""
+    """Counts feature computation errors in a view's cells as of ``cut`` (UTC µs).
+
+    Only features that can fail are evaluated.
+    """
 
     def __init__(self, view: FeatureView, cut: int) -> None:
         keys = view.entity.keys

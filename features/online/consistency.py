@@ -106,7 +106,7 @@ class ConsistencyReport:
 
     @property
     def values(self) -> int:
-        """The number of values that were compared at their positions."""
+        """The number of served values that were compared with recomputed values."""
         return sum(c.rows for c in self.at_position)
 
     @property
@@ -304,7 +304,10 @@ def _monotonic_groups(
 def _append_to_chain(
     chain_ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]
 ) -> int:
-    """Appends a row to the first chain it can extend, or to a new chain; returns the index."""
+    """Assigns a row to a chain of non-decreasing positions and returns the chain's index.
+
+    Starts a new chain if the row cannot extend an existing chain.
+    """
     for index, (last_time, last_offsets) in enumerate(chain_ends):
         is_later = at > last_time and all(
             o >= b for o, b in zip(offsets, last_offsets, strict=True)
@@ -324,7 +327,11 @@ def _visible_from(
     positions: Sequence[Position],
     cut: int,
 ) -> Ints:
-    """Returns when each event becomes visible: always for the tail, by offset for heads."""
+    """Returns the timestamp from which each event is visible to requests.
+
+    Tail events are always visible. Head events become visible once the served position passes their
+    log offset.
+    """
     row_keys = [
         keys.column(name).combine_chunks().take(pa.array(rows)) for name in view.key_columns
     ]
@@ -389,7 +396,7 @@ def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
 
 
 def comparable_rows(plan: ServicePlan, lake: Lake, logged: LoggedRows, now: int) -> LoggedRows:
-    """Excludes served rows that can no longer be recomputed offline from the check.
+    """Excludes served rows from the consistency check if they can no longer be recomputed.
 
     A row is excluded if source events were replaced after its view was materialized, or if its
     windows extend beyond the source's retention at ``now`` (UTC µs).

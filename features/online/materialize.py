@@ -59,13 +59,17 @@ def materialize(
     scratch: ExchangePath | None = None,
     inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
 ) -> MaterializeOutcome:
-    """Writes the tail of everything available before ``cut`` (UTC µs) and publishes it.
+    """Builds and publishes a view version from the events available before ``cut`` (UTC µs).
 
     Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
     executes (sequentially by default). The cells pass through ``inspect`` before they are stored.
-    ``start_heads`` is called between the two steps and returns when the stream's events since the
-    cut are in the version's heads. Raises BadInput for a cut in the future, NotFound for a missing
-    table, Conflict if another materialization of the view ran at the same time.
+    ``start_heads`` is called after the tail is written and before it is published, and must block
+    until the heads have caught up with the stream.
+
+    Raises:
+        BadInput: If ``cut`` is in the future.
+        NotFound: If the source table does not exist.
+        Conflict: If the view was materialized concurrently.
     """
     if cut > now:
         raise BadInput(
@@ -91,8 +95,8 @@ def materialize(
         except NotFound:  # another attempt with the same number has removed the tail
             store.drop(version)
             raise Conflict(
-                f"another materialization of view {view.name!r} ran at the same time",
-                "Wait for it to finish, then materialize the view again if you need a later cut.",
+                f"view {view.name!r} was materialized concurrently by another process",
+                "Wait for that process to finish, then materialize again if you need newer data.",
             ) from None
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
@@ -153,7 +157,10 @@ def cells_before(
 def entity_events(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, key: Sequence[Any]
 ) -> pa.Table:
-    """Returns an entity's valid events available before a cut (UTC µs); none for a null key."""
+    """Returns an entity's valid events that were available before ``cut`` (UTC µs).
+
+    The result is empty if the key is null.
+    """
     source = view.source
     if None in key:
         return pa.concat_tables(chunks_before(view, lake, 0, cut))

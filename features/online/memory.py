@@ -87,7 +87,7 @@ class MemoryStore(OnlineStore):
         if version is None:
             return EntityCells()
         entry, initial = catalog.entry_of(entries, version), Head(0, None, version.cut)
-        assert entry.tail is not None, "a version is published with its tail"
+        assert entry.tail is not None, "a published version must have a tail"
         tail = self._pieces[entry.tail.name].get(key)
         heads = tuple(self._pieces.get(name, {}).get(key) for name in entry.heads)
         return EntityCells(

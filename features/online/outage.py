@@ -44,14 +44,14 @@ def snapshot_entry(
 
 
 def mask_missed_windows(
-    view: ViewReader, values: Sequence[ValueAndState], silence: int
+    view: ViewReader, values: Sequence[ValueAndState], outage_us: int
 ) -> Sequence[ValueAndState]:
-    """Marks values as unknown if their window is shorter than the outage of ``silence`` µs.
+    """Marks values as unknown if their window is shorter than the outage of ``outage_us`` µs.
 
     Such a window would otherwise look as if it had no events.
     """
-    spans = [view.windows.get(name, silence) for name in view.names]
-    return [v if span >= silence else UNKNOWN for v, span in zip(values, spans, strict=True)]
+    spans = [view.windows.get(name, outage_us) for name in view.names]
+    return [v if span >= outage_us else UNKNOWN for v, span in zip(values, spans, strict=True)]
 
 
 def snapshot_values(view: ViewReader, entry: CachedEntity, q: int) -> Sequence[ValueAndState]:
@@ -114,7 +114,7 @@ class Substitution:
         return substitutes
 
     def _has_missed_window(self, index: int, idle_times: Mapping[int, int]) -> bool:
-        """Whether an output's source has been silent for longer than its window."""
+        """Whether an output's source has had no updates for longer than the output's window."""
         return any(idle_times.get(j, 0) > span for j, span in self._spans[index].items())
 
     def _apply_stale_policy(
@@ -132,7 +132,10 @@ class Substitution:
 def _dependencies(
     plan: ServicePlan, windows: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], dict[str, dict[int, int]]]:
-    """Returns, per ``role:feature``, a bitmask of its views and its shortest window in each."""
+    """Maps each ``role:feature`` to the views that it depends on.
+
+    Each result contains a bitmask of those views and the shortest window used from each view.
+    """
     views = {f"{v.role}:{name}": 1 << j for j, v in enumerate(plan.views) for name in v.dtypes}
     spans = {
         f"{view.role}:{name}": {j: span}

@@ -85,7 +85,7 @@ class FeatureReader:
             self._batch_reader = BatchFeatureReader(plan, self._views)
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
-        """Returns one result per row at its query time (UTC µs), even if the store fails."""
+        """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
         clock_times = q if self._is_replay else [self._clock.now()] * len(q)
         if (
             len(rows) >= _MIN_BATCH_ROWS
@@ -198,7 +198,10 @@ class FeatureReader:
             entries[i][j] = (entry, FETCHED) if entry else self._fallback_entry(j, key, at)
 
     def _record_versions(self, views: Iterable[int]) -> None:
-        """Records current versions during a replay, whose reads may return the previous version."""
+        """Records each view's current version in the cache.
+
+        This is needed during a replay, where reads may return the previous version.
+        """
         if self._cache.is_used and self._is_replay:
             for j in views:
                 for version in self._store.versions(self._views[j].id)[:1]:
@@ -335,7 +338,7 @@ class BatchFeatureReader:
     """A batch fast path for plans that do not combine request fields with stored features."""
 
     def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
-        """Raises KeyError if the plan combines request fields with stored features."""
+        """Compiles the plan. Raises KeyError if it mixes request fields and stored features."""
         indexes: dict[str, int] = {}
         self._derived = request_features(plan.requests, indexes)
         self._computed = _OutputSelector(plan, indexes)

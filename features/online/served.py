@@ -58,10 +58,10 @@ Outputs computed from request fields have neither position nor tier.
 
 @dataclass(frozen=True, slots=True)
 class OutputGroup:
-    """A batch's outputs from one view, or from request fields if ``role`` is "".
+    """The outputs that one view contributes to a batch.
 
-    ``outputs`` are indexes into the plan's outputs. ``places`` holds each row's index into
-    ``entities``.
+    ``role`` is empty for outputs computed from request fields. ``outputs`` are indexes into the
+    plan's outputs, and ``places`` maps each row to an index into ``entities``.
     """
 
     role: str
@@ -70,7 +70,7 @@ class OutputGroup:
     places: list[int]
 
     def part(self, rows: slice) -> OutputGroup:
-        """Returns the group for a slice of the rows, with only their entities."""
+        """Returns a copy restricted to a slice of rows and the entities that they reference."""
         indexes = self.places[rows]
         new_indexes = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
         entities = [self.entities[index] for index in new_indexes]
@@ -107,7 +107,11 @@ class ServedBatch(Sequence[Served]):
         return ServedBatch([group.part(rows) for group in self.groups], self.at, size)
 
     def states(self) -> tuple[list[str], list[str]]:
-        """Returns two flat lists of states: from entities with only ``value``, and all others."""
+        """Returns the batch's value states as two flat lists.
+
+        The first list covers entities whose states are all ``value``, and the second covers the
+        remaining entities.
+        """
         value_count = 0
         other_states: list[str] = []
         for group in self.groups:

@@ -102,7 +102,7 @@ class OnlineStore(OnlineReads, Protocol):
     """Stores cells by view, version and entity. Methods raise Unavailable during an outage."""
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
-        """Returns the cells for every (view, key), or raises; no result is ever None."""
+        """Returns the cells for every (view, key) pair. Raises rather than returning None."""
         ...
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:

@@ -131,11 +131,11 @@ def staged_cells(
     return heapq.merge(*(_read_cells(part.result) for part in parts))
 
 
-def write_cells(work: TailPart) -> None:
+def write_cells(task: TailPart) -> None:
     """Computes a task's cells and writes them to its result file."""
-    events = pa.concat_tables([read_partition(work.events, bucket) for bucket in work.buckets])
-    cells = tail_cells(work.view, events, work.cut)
-    write_parts(work.result, _cells_to_tables(cells))
+    events = pa.concat_tables([read_partition(task.events, bucket) for bucket in task.buckets])
+    cells = tail_cells(task.view, events, task.cut)
+    write_parts(task.result, _cells_to_tables(cells))
 
 
 def _drop_null_keys(events: pa.Table, keys: Sequence[str]) -> pa.Table:
@@ -169,7 +169,7 @@ def _task_ranges(rows: Sequence[int]) -> Iterator[range]:
 
 
 def _cells_to_tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
-    """Yields cells in tables, ending with an empty table so that there is always at least one."""
+    """Batches cells into Arrow tables, ending with an empty table so the output is never empty."""
     while batch := [*itertools.islice(cells, _MERGE_BATCH_SIZE)]:
         yield _cells_to_table(batch)
     yield _cells_to_table([])

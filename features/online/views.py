@@ -97,8 +97,8 @@ class ViewReader:
             return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
         blobs = [result.tail, *result.heads]
         cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
-        position, newest, through = self._moment(version, result.positions)
-        return CachedEntity(cells, position, newest, through, now, result.origin)
+        position, newest, watermark = self._moment(version, result.positions)
+        return CachedEntity(cells, position, newest, watermark, now, result.origin)
 
     def _moment(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """Computes a version's position and freshness, memoizing the last result."""
@@ -106,9 +106,9 @@ class ViewReader:
         if last_version is version and last_heads is heads:
             return freshness
         newest = max([h.newest for h in heads if h.newest is not None], default=NEVER)
-        through = min([h.through for h in heads], default=version.cut)
+        watermark = min([h.through for h in heads], default=version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
-        freshness = position, newest, max(through, version.cut)
+        freshness = position, newest, max(watermark, version.cut)
         self._last = version, heads, freshness  # one assignment, because threads share a reader
         return freshness
 
@@ -118,11 +118,11 @@ class ViewReader:
             self._time_independent_values(entry, q) if entry.cells else self._absent, q
         )
 
-    def with_time_dependent(self, steady: list[ValueAndState], q: int) -> list[ValueAndState]:
-        """Returns ``steady`` followed by the derived values that depend on the query time."""
+    def with_time_dependent(self, base_values: list[ValueAndState], q: int) -> list[ValueAndState]:
+        """Returns the time-independent values followed by the values derived at time ``q``."""
         if not self._time_dependent:
-            return steady
-        values = list(steady)
+            return base_values
+        values = list(base_values)
         add_derived(values, self._time_dependent, _EMPTY_ROW, q)
         return values
 

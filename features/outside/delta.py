@@ -43,7 +43,10 @@ class DeltaEvents(ExternalTable):
         with wrap_driver_errors(self.address, _HINT, DeltaError):
             first_commit_ms = min(commit["timestamp"] for commit in table.history())
             if moment < first_commit_ms * 1_000:
-                raise NotFound(f"{self.address} has no version from that time", "Use a later time.")
+                raise NotFound(
+                    f"Delta table {self.address} has no version as of the requested time",
+                    "Specify a later timestamp.",
+                )
             table.load_as_version(datetime.fromtimestamp(moment / 1e6, UTC))
         return table.version()
 
@@ -88,7 +91,7 @@ class DeltaEvents(ExternalTable):
                 raise
 
     def _gone(self, version: int) -> NotFound:
-        what = f"{self.address} no longer has version {version}"
+        what = f"version {version} of Delta table {self.address} is no longer available"
         return NotFound(
             what, "Some of its files are missing. VACUUM deletes the files of old versions."
         )

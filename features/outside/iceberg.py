@@ -50,7 +50,7 @@ class IcebergEvents(ExternalTable):
         later = [entry.snapshot_id for entry in table.history() if entry.timestamp_ms > moment_ms]
         if later and _has_expired_between(table, snapshot, table.snapshot_by_id(later[0])):
             raise NotFound(
-                f"{self.address} no longer has its snapshots from that time",
+                f"Iceberg table {self.address} no longer has a snapshot for the requested time",
                 "The snapshots have expired. Specify a later timestamp.",
             )
         return 0 if snapshot is None else snapshot.snapshot_id
@@ -62,15 +62,15 @@ class IcebergEvents(ExternalTable):
         table = self._table()
         fields = {field.name: field for field in _fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        shape = ExternalSchema.of(self.source, schema)
-        projection = Schema(*(fields[name] for name in shape.needed(types)))
-        row_filter = _build_row_filter(table.schema(), fields, shape.bounds(where))
+        external_schema = ExternalSchema.of(self.source, schema)
+        projection = Schema(*(fields[name] for name in external_schema.needed(types)))
+        row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
         with wrap_driver_errors(self.address, HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
             for task in table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files():
                 for batch in scan.to_record_batches([task]):
-                    yield shape.typed(batch, types, self._remarks)
+                    yield external_schema.typed(batch, types, self._remarks)
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -81,14 +81,14 @@ class IcebergEvents(ExternalTable):
         table = self._table()
         fields = {field.name: field for field in _fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        shape = ExternalSchema.of(self.source, schema)
+        external_schema = ExternalSchema.of(self.source, schema)
         with wrap_driver_errors(self.address, HINT, Exception):
             tasks = list(table.scan(snapshot_id=snapshot).plan_files())
-        if not shape.keeps_nulls(columns) or any(task.delete_files for task in tasks):
+        if not external_schema.keeps_nulls(columns) or any(task.delete_files for task in tasks):
             return super().null_counts(snapshot, columns)
         counts = NullCounts(sum(task.file.record_count for task in tasks))
         for name in columns:
-            field_id = fields[shape.names[name]].field_id
+            field_id = fields[external_schema.names[name]].field_id
             nulls = [(task.file.null_value_counts or {}).get(field_id) for task in tasks]
             if None in nulls:
                 return super().null_counts(snapshot, columns)
@@ -121,7 +121,7 @@ def _fields(table: Table, snapshot: int) -> list[NestedField]:
     """Returns a snapshot's readable fields, under both their current and former names."""
     state = table.snapshot_by_id(snapshot)
     if snapshot and state is None:
-        what = f"{table.name()[-1]} no longer has snapshot {snapshot}"
+        what = f"snapshot {snapshot} of Iceberg table {table.name()[-1]} is no longer available"
         raise NotFound(what, "The snapshot has expired. Use a newer snapshot.")
     current = table.schema()
     former = current if state is None else table.schemas().get(state.schema_id, current)

@@ -54,7 +54,10 @@ class ParquetEvents(ExternalTable):
         """Returns the snapshot of the files written at or before the given time."""
         files = [file for file in self._current() if _mtime_ms(file) <= moment // 1_000]
         if not files:
-            raise NotFound(f"{self.address} had no files at that time", "Use a later time.")
+            raise NotFound(
+                f"no files found in {self.address} as of the requested time",
+                "Specify a later timestamp.",
+            )
         return _compute_snapshot_id(files)
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
@@ -76,21 +79,21 @@ class ParquetEvents(ExternalTable):
         for file in map(self._file, self._until(snapshot)):
             with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
                 footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
-                shape = ExternalSchema.of(self.source, footer.schema.to_arrow_schema())
+                external_schema = ExternalSchema.of(self.source, footer.schema.to_arrow_schema())
                 counts.rows += footer.num_rows
-                unknown = {}
+                columns_to_scan = {}
                 for name in dict.fromkeys([*columns, *others]):
-                    if name not in shape.names:
+                    if name not in external_schema.names:
                         if file.folders.get(name) is None:
                             counts.add_absent(name, footer.num_rows)
                     elif name in columns:
-                        nulls = _footer_nulls(footer, shape.names[name])
-                        if nulls is not None and shape.keeps_nulls([name]):
+                        nulls = _footer_nulls(footer, external_schema.names[name])
+                        if nulls is not None and external_schema.keeps_nulls([name]):
                             counts.nulls[name] += nulls
                         else:
-                            unknown[name] = self.source.columns[name]
-                if unknown:
-                    for rows in TypedRows.of(file, unknown, self.source.format).tables():
+                            columns_to_scan[name] = self.source.columns[name]
+                if columns_to_scan:
+                    for rows in TypedRows.of(file, columns_to_scan, self.source.format).tables():
                         counts.add_nulls(rows)
         return counts
 
@@ -104,7 +107,7 @@ class ParquetEvents(ExternalTable):
         ):
             yield (
                 f"{self.address}: skipped {newer:,} file{'s' * (newer > 1)} written after the "
-                "time of this join. A folder has no history: if a file was rewritten or deleted "
+                "time of this join. Folders are not versioned: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
         others = (entry for entry in entries if not _is_data(root, entry))
@@ -119,10 +122,17 @@ class ParquetEvents(ExternalTable):
             )
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
-        """Returns ambiguous time columns, and partition columns that files may contradict."""
+        """Returns the columns to check for conversion warnings.
+
+        These are ambiguous timestamp columns, and partition columns whose values may conflict with
+        the file contents.
+        """
         files = map(self._file, self._data_files(self._entries()))
-        in_folders = {name for file in files for name in file.folders}
-        return [*super()._doubtful_columns(columns), *(c for c in columns if c in in_folders)]
+        partition_columns = {name for file in files for name in file.folders}
+        return [
+            *super()._doubtful_columns(columns),
+            *(c for c in columns if c in partition_columns),
+        ]
 
     def _matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
         """Checks whether a file's partition values satisfy the conditions."""
@@ -174,7 +184,7 @@ class ParquetEvents(ExternalTable):
         return [info for info in infos if info.type == FileType.File]
 
     def _current(self) -> list[FileInfo]:
-        """Lists the data files. Raises BadInput if a table format has superseded any."""
+        """Lists the data files. Raises BadInput if table metadata marks any file as obsolete."""
         storage, root = self._place
         entries = self._entries()
         data = self._data_files(entries)
@@ -201,14 +211,14 @@ class ParquetEvents(ExternalTable):
         ]
         if not files or _compute_snapshot_id(files) != snapshot:
             raise NotFound(
-                f"files of {self.address} were changed or removed since it was read",
+                f"files in {self.address} were changed or removed after the snapshot was taken",
                 "Earlier snapshots stay readable only if existing files are left unchanged.",
             )
         return files
 
 
 def _top_level_schema(reader: Any) -> pa.Schema:
-    """The top-level columns of a file."""
+    """Returns the schema of a file's top-level columns."""
     return pa.schema([reader.schema.field(name) for name in reader.top])
 
 
@@ -251,7 +261,7 @@ def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
 
 
 def _is_data(root: str, file: FileInfo) -> bool:
-    """Checks whether a file is Parquet data. Names starting with _ or a dot are not."""
+    """Checks whether a file contains Parquet data, ignoring names that start with "_" or "."."""
     parts = file.path[len(root) :].strip("/").split("/")
     suffix = os.path.splitext(file.path)[1].lower()
     return suffix in _SUFFIXES and not any(part.startswith(("_", ".")) for part in parts)

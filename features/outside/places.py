@@ -13,7 +13,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.values.checks import check_type, set_fields
 
 _SECRETS = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
-_CREDENTIALS_HINT = "Remove it, and set credentials in the environment or the driver's config file."
+_CREDENTIALS_HINT = "Move the credentials to the environment or the driver's config file."
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +101,14 @@ class Query:
         if "://" not in self.database:
             raise DefinitionError(
                 f"Query: {self.database!r} is not a database URL",
-                "Use, for example, postgresql://db.example.com/shop.",
+                "Use a URL such as postgresql://db.example.com/shop.",
             )
         _reject_secrets("Query", self.database)
         set_fields(self, sql=self.sql.strip().rstrip(";").rstrip())
         if not self.sql:
-            raise DefinitionError("Query: sql is empty", "Pass a table name or a SELECT.")
+            raise DefinitionError(
+                "Query: sql must not be empty", "Pass a table name or a SELECT statement."
+            )
 
     @property
     def is_table(self) -> bool:
@@ -142,4 +144,4 @@ def _reject_secrets(kind: str, address: str) -> None:
     secrets = [name for name, _ in parse_qsl(parts.query) if name.lower().endswith(_SECRETS)]
     if "://" in address and (parts.password is not None or secrets):
         what = secrets[0] if secrets else "a password"
-        raise DefinitionError(f"{kind}: the address contains {what}", _CREDENTIALS_HINT)
+        raise DefinitionError(f"{kind}: the address must not contain {what}", _CREDENTIALS_HINT)

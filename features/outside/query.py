@@ -63,7 +63,7 @@ class QueryEvents(ExternalTable):
         return int(times[0]) if len(times) else 0
 
     def as_of(self, moment: int) -> int:
-        """Returns the snapshot for a time: the time itself, capped at the latest snapshot."""
+        """Returns the given timestamp as a snapshot id, capped at the latest snapshot."""
         return min(moment, self.latest())
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:

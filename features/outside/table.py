@@ -55,8 +55,8 @@ class ExternalSchema:
         for name in columns:
             if name not in self.names:
                 raise Conflict(
-                    f"{self.source.table} has no column {name!r}, which source "
-                    f"{self.source.name!r} declares",
+                    f"table {self.source.table} has no column {name!r} (declared by source "
+                    f"{self.source.name!r})",
                     f"{did_you_mean(name, flatten_schema(self.schema)[2].names, 'columns')} "
                     "Correct the source's schema, or restore the column's original name.",
                 )
@@ -97,9 +97,10 @@ class ExternalSchema:
         )
 
     def keeps_nulls(self, columns: Iterable[str]) -> bool:
-        """Checks whether the table's own null counts are valid for these columns.
+        """Checks whether the table's null statistics are accurate for these columns.
 
-        They are not for nested columns, or where casting may turn blank strings into nulls.
+        Returns False for nested columns, and for columns where casting may turn blank strings into
+        nulls.
         """
         return all(
             self.names.get(name) in self.schema.names
@@ -150,10 +151,12 @@ def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote
     return f"SELECT {names} FROM {table}" + (f" WHERE {conditions}" if conditions else "")
 
 
-def count_query(shape: ExternalSchema, columns: Sequence[str], table: str, quote: str = '"') -> str:
+def count_query(
+    schema: ExternalSchema, columns: Sequence[str], table: str, quote: str = '"'
+) -> str:
     """Builds a ``SELECT`` that counts all rows and each column's non-null values."""
-    counted = ["*", *(quote_identifier(shape.names[name], quote) for name in columns)]
-    counts = (f"count({name}) AS n{number}" for number, name in enumerate(counted))
+    expressions = ["*", *(quote_identifier(schema.names[name], quote) for name in columns)]
+    counts = (f"count({name}) AS n{number}" for number, name in enumerate(expressions))
     return f"SELECT {', '.join(counts)} FROM {table}"
 
 
@@ -206,7 +209,9 @@ class ExternalTable(ABC):
         if self.source.schema is None:
             _, names, flat = flatten_schema(schema)
             types = {name: natural_type(flat.field(name).type) for name in names}
-            columns = [PreviewColumn(name, dtype, [], why) for name, (dtype, why) in types.items()]
+            columns = [
+                PreviewColumn(name, dtype, [], reason) for name, (dtype, reason) in types.items()
+            ]
             raise DefinitionError(
                 f"source {self.source.name!r} has no schema",
                 f"Declare the columns that you need:\n{suggested_schema(columns)}",
@@ -236,9 +241,10 @@ class ExternalTable(ABC):
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
-        """Counts the nulls in ``columns``, and in ``others`` where that needs no extra reads.
+        """Counts the nulls in ``columns``.
 
-        This reads the columns; subclasses use statistics where they can.
+        The columns in ``others`` are included only if that requires no extra reads. The default
+        implementation scans the data; subclasses use statistics where possible.
         """
         counts = NullCounts()
         for rows in self.rows(snapshot, {name: self.source.columns[name] for name in columns}, ()):
@@ -247,7 +253,7 @@ class ExternalTable(ABC):
         return counts
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
-        """Yields conversion warnings, scanning only the columns that could cause any."""
+        """Yields conversion warnings, scanning only the columns that could trigger a warning."""
         self._remarks = Remarks()
         types = {name: self.source.columns[name] for name in self._doubtful_columns(columns)}
         for _ in self.rows(snapshot, types, ()) if types else ():
@@ -273,7 +279,7 @@ class ExternalTable(ABC):
     def pieces(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> Iterator[pa.Table]:
-        """Yields a snapshot's matching rows in batches: at least one, which may be empty.
+        """Yields a snapshot's matching rows in batches, or an empty batch if no rows match.
 
         As in ingestion, rows without an event time or availability time are skipped.
         """
@@ -325,4 +331,4 @@ def open_external(source: Source) -> ExternalTable:
         from tondo.features.outside.query import QueryEvents
 
         return QueryEvents(source, location)
-    raise TypeError(f"source {source.name!r} is in the lake")
+    raise TypeError(f"source {source.name!r} is not an external source")

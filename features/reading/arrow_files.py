@@ -21,10 +21,10 @@ from tondo.features.values.dtypes import SCALARS, DType
 
 @dataclass(frozen=True, slots=True)
 class ParquetRows(FileReader):
-    """Reads a Parquet file.
+    """Reads rows from a Parquet file.
 
-    ``instants`` are its INT96 columns. All writers except Impala convert such times to UTC,
-    although the type has no time zone.
+    ``instants`` lists the INT96 timestamp columns. That type has no time zone, but all writers
+    except Impala store it in UTC.
     """
 
     instants: frozenset[str] = frozenset()
@@ -129,7 +129,7 @@ def _stream_batches(file: DataFile, source: pa.OSFile, first: Any) -> Iterator[p
         with pa.ipc.open_stream(source) as stream:
             if stream.schema != first.schema:
                 raise BadInput(
-                    f"{file.name} has several Arrow streams with different columns",
+                    f"{file.name} contains multiple Arrow streams with different columns",
                     "Write each stream to a separate file.",
                 )
             yield from stream

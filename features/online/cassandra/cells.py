@@ -90,8 +90,10 @@ def partition_key(key: bytes) -> bytes:
 
 def pack_position(position: StoredPosition) -> bytes:
     """Encodes a position with a checksum."""
-    behind = [[name, None if h is None else pack_head(h).hex()] for name, h in position.behind]
-    lag_json = orjson.dumps(behind) if behind else b""
+    lagging_data_centers = [
+        [name, None if h is None else pack_head(h).hex()] for name, h in position.behind
+    ]
+    lag_json = orjson.dumps(lagging_data_centers) if lagging_data_centers else b""
     return seal_cell(
         _POSITION, pack_head(position.head) + _REWRITE_COUNT.pack(position.again) + lag_json
     )
@@ -100,13 +102,13 @@ def pack_position(position: StoredPosition) -> bytes:
 def unpack_position(raw: bytes, view: str) -> StoredPosition:
     """Decodes a stored position. Raises DamagedData if the checksum does not match."""
     payload = unseal_cell(_POSITION, raw, f"a head of {view}")
-    (again,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
+    (rewrites,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
     lag_json = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
-    behind = [
+    lagging_data_centers = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
         for name, head in (orjson.loads(lag_json) if lag_json else ())
     ]
-    return StoredPosition(unpack_head(payload[:HEAD_BYTES]), again, tuple(behind))
+    return StoredPosition(unpack_head(payload[:HEAD_BYTES]), rewrites, tuple(lagging_data_centers))
 
 
 def pack_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
@@ -140,18 +142,20 @@ def head_timestamp(name: str, position: StoredPosition) -> int:
     return start + position.head.offset * _US_PER_EVENT + min(position.again, _US_PER_EVENT - 1)
 
 
-def removal_timestamp(name: str, last: StoredPosition, now: int) -> int:
+def removal_timestamp(name: str, last_position: StoredPosition, now: int) -> int:
     """Returns a deletion timestamp that is later than all of a part's writes, even in-flight ones.
 
     The margin is small, so that data from later versions does not appear older than the tombstones.
-    ``last`` is the head's last position.
+    ``last_position`` is the head's last position.
     """
     start = _base_time(name)
     if start is None:
-        return max(now, head_timestamp(name, last)) + _DELETE_MARGIN_US
+        return max(now, head_timestamp(name, last_position)) + _DELETE_MARGIN_US
     if name.startswith(TAIL):
         return start + _DELETE_MARGIN_US
-    return (now if last.again < 0 else head_timestamp(name, last)) + _DELETE_MARGIN_US
+    return (
+        now if last_position.again < 0 else head_timestamp(name, last_position)
+    ) + _DELETE_MARGIN_US
 
 
 def _new_part_name(kind: str, start: int) -> str:

@@ -154,7 +154,10 @@ class Database:
         )
 
     def at(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
-        """Runs a statement once per parameter tuple in one data center, or writes EVERYWHERE."""
+        """Runs a statement once per parameter tuple in the data center ``name``.
+
+        Pass ``EVERYWHERE`` to write to all data centers.
+        """
         try:
             with translate_errors():
                 rows = self._execute_with_retry(name, statement, values)
@@ -167,7 +170,10 @@ class Database:
     def each(
         self, names: Sequence[str], statement: Statement, values: Sequence[Row]
     ) -> dict[str, list[list[Row]]]:
-        """Returns the results from every responding data center. Raises Unavailable if all fail."""
+        """Runs a statement in each named data center and returns the successful results.
+
+        Raises Unavailable if every data center fails.
+        """
         rows: dict[str, list[list[Row]]] = {}
         for name in names:
             if rows and self.data_centres.failed_recently(name):

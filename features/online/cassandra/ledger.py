@@ -30,7 +30,10 @@ ABANDONED_US = 86_400_000_000
 
 @dataclass(frozen=True, slots=True)
 class VersionPart:
-    """A tail or head of version ``number``. ``since`` is its last status change (UTC µs)."""
+    """A tail or head that belongs to version ``number`` of a view.
+
+    ``since`` is the timestamp (UTC µs) of the part's last status change.
+    """
 
     number: int
     name: str
@@ -80,9 +83,10 @@ class Ledger:
         now: int,
         lacking: Collection[str] = (),
     ) -> Ledger:
-        """Returns the ledger with a finished tail, incomplete in the ``lacking`` data centers.
+        """Returns a copy in which ``tail`` is marked as complete.
 
-        Raises Conflict if the tail was marked as abandoned in the meantime.
+        ``lacking`` lists the data centers that missed part of the write. Raises Conflict if the
+        tail has already been marked as abandoned.
         """
         file = TailFile(tail.name, cells, 0)
         if entry_of(self.entries, version).tail == file:
@@ -134,7 +138,7 @@ def pack_ledger(view: str, ledger: Ledger) -> bytes:
 
 def unpack_ledger(view: str, raw: bytes) -> Ledger:
     """Decodes a ledger. Raises DamagedData if the checksum does not match."""
-    payload = unseal_cell(view.encode(), raw, f"the list of versions of {view}")
+    payload = unseal_cell(view.encode(), raw, f"the version list of view {view}")
     end = 4 + int.from_bytes(payload[:4], "big")
     building, garbage, *lacking = orjson.loads(payload[end:])
     return Ledger(

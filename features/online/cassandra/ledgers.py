@@ -93,7 +93,7 @@ class Ledgers:
                 if failures == _MAX_FAILURES:
                     raise
         raise Unavailable(
-            f"cannot update the versions of {view}: too many concurrent changes",
+            f"cannot update the version list of view {view}: too many concurrent changes",
             "Check whether other processes are publishing this view.",
         )
 
@@ -113,7 +113,7 @@ class Ledgers:
         return latest, states[latest]
 
     def _compare_and_set(self, data_center: str, view: str, revision: int, raw: bytes) -> bool:
-        """Compare-and-sets the ledger against the expected revision. Returns True on success.
+        """Writes the ledger if its stored revision matches. Returns True on success.
 
         The write targets every data center if all of them are healthy.
         """
@@ -126,7 +126,10 @@ class Ledgers:
         return bool(rows[0][0])
 
     def _fetch(self, views: list[str]) -> list[CachedLedger]:
-        """Reads ledgers from one data center, or on first use from all to find the newest."""
+        """Reads the ledgers for ``views`` from one data center.
+
+        The first read queries all data centers to find the newest revision.
+        """
         now, names = self._clock.now(), self._database.data_centres.read_order()
         values = [(view,) for view in views]
         if all(view in self._cache for view in views):

@@ -184,7 +184,7 @@ class PartStore:
 def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
     if not acked_by:
         raise Unavailable(
-            "no data center has all of the written cells: each was down during part of the write",
+            "incomplete write: every data center was down for part of the operation",
             "Retry the write.",
         )
     return acked_by
@@ -211,27 +211,27 @@ class Backlog:
     def after(
         self,
         part: str,
-        before: StoredPosition,
+        previous_position: StoredPosition,
         cells: Mapping[bytes, bytes],
         acked_by: Collection[str],
     ) -> LaggingDataCenters:
-        """Records which data centers acknowledged a flush, and returns those still behind."""
-        if len(acked_by) == len(self._all) and not before.behind:
+        """Records a flush's acknowledgments and returns the data centers that still lag."""
+        if len(acked_by) == len(self._all) and not previous_position.behind:
             self._pending.pop(part, None)
             return ()
-        has_full_backlog = not before.behind or part in self._pending
-        previous = None if before.again < 0 else before.head
-        behind = dict(before.behind)
+        has_full_backlog = not previous_position.behind or part in self._pending
+        previous = None if previous_position.again < 0 else previous_position.head
+        lagging_data_centers = dict(previous_position.behind)
         for name in self._all:
             if name not in acked_by:
-                behind.setdefault(name, previous)
+                lagging_data_centers.setdefault(name, previous)
             elif has_full_backlog:
-                behind.pop(name, None)
-        if behind and has_full_backlog and len(cells) <= _MAX_BACKLOG_CELLS:
+                lagging_data_centers.pop(name, None)
+        if lagging_data_centers and has_full_backlog and len(cells) <= _MAX_BACKLOG_CELLS:
             self._pending[part] = dict(cells)
         else:
             self._pending.pop(part, None)
-        return tuple(sorted(behind.items()))
+        return tuple(sorted(lagging_data_centers.items()))
 
     def forget(self, part: str, entities: Collection[bytes]) -> None:
         """Drops the pending cells of erased entities."""

@@ -30,10 +30,10 @@ NO_POSITION = StoredPosition(Head())
 class Positions:
     """Reads, caches and writes a store's head positions."""
 
-    def __init__(self, database: Database, clock: Clock, life_us: int) -> None:
+    def __init__(self, database: Database, clock: Clock, ttl_us: int) -> None:
         self._database = database
         self._clock = clock
-        self._refresh = EarlyRefresh(life_us)
+        self._refresh = EarlyRefresh(ttl_us)
         self._cache: dict[str, tuple[int, StoredPosition]] = {}
         self._lock = threading.Lock()
 

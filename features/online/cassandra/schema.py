@@ -59,10 +59,10 @@ def create_schema(
         _wait_for_schema_agreement(session.cluster)
         metadata = session.cluster.metadata.keyspaces.get(keyspace)
     if metadata is None:
-        copies = dict.fromkeys(data_centres, replication)
+        replica_counts = dict.fromkeys(data_centres, replication)
         session.execute(
             f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = "
-            f"{_replication_cql(copies)}",
+            f"{_replication_cql(replica_counts)}",
             timeout=_TIMEOUT_S,
         )
     elif len(data_centres) > 1:
@@ -86,8 +86,8 @@ def _wait_for_schema_agreement(cluster: Any) -> None:
         ) from None
 
 
-def _replication_cql(copies: Mapping[str, int]) -> str:
-    quoted = {name.replace("'", "''"): number for name, number in copies.items()}
+def _replication_cql(replica_counts: Mapping[str, int]) -> str:
+    quoted = {name.replace("'", "''"): number for name, number in replica_counts.items()}
     factors = "".join(f", '{name}': {number:d}" for name, number in quoted.items())
     return f"{{'class': '{_STRATEGY}'{factors}}}"
 

@@ -60,9 +60,9 @@ class CassandraStore(OnlineStore):
         self._database = database
         self._clock = clock
         self._grace_us = int(grace_s * _SECOND)
-        life_us = int(life_s * _SECOND)
-        self._ledgers = Ledgers(database, clock, life_us)
-        self._positions = Positions(database, clock, life_us)
+        ttl_us = int(life_s * _SECOND)
+        self._ledgers = Ledgers(database, clock, ttl_us)
+        self._positions = Positions(database, clock, ttl_us)
         self._parts = PartStore(database)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
@@ -95,7 +95,7 @@ class CassandraStore(OnlineStore):
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
-        """Replaces cells of a head, then its position.
+        """Upserts a head's cells, then updates the head's log position.
 
         Between the two steps, readers get the new position from the replaced cells. Raises BadInput
         for an unknown partition.
@@ -109,8 +109,8 @@ class CassandraStore(OnlineStore):
         position = previous.advance_to(head)
         part = VersionPart(version.number, name, 0)
         all_cells, acked_by = self._parts.fill_head(version.view, part, new_cells, position)
-        behind = self._parts.backlog.after(name, previous, all_cells, acked_by)
-        self._positions.write(name, dataclasses.replace(position, behind=behind))
+        lagging_data_centers = self._parts.backlog.after(name, previous, all_cells, acked_by)
+        self._positions.write(name, dataclasses.replace(position, behind=lagging_data_centers))
 
     def publish(self, version: Version) -> None:
         self._ledgers.change(
@@ -131,7 +131,8 @@ class CassandraStore(OnlineStore):
             if not self._grace_us or self._clock.now() - started_at < self._grace_us // 2:
                 return results
         raise Unavailable(
-            "a Cassandra read took several minutes", "Check whether this machine was suspended."
+            "Cassandra read timed out after several minutes",
+            "Check whether this machine was suspended.",
         )
 
     def views(self) -> tuple[str, ...]:
@@ -143,10 +144,12 @@ class CassandraStore(OnlineStore):
 
         This includes dropped versions, and tails that are being written or were never finished.
         """
-        erased, ledger = set(keys), self._ledgers.now(view)
+        keys_to_erase, ledger = set(keys), self._ledgers.now(view)
         live_parts = {part.name for part in Ledger(ledger.entries).parts()}
-        removed = {part.name: self._parts.erase(view, part, erased) for part in ledger.parts()}
-        return sum(cells for name, cells in removed.items() if name in live_parts)
+        removed_counts = {
+            part.name: self._parts.erase(view, part, keys_to_erase) for part in ledger.parts()
+        }
+        return sum(cells for name, cells in removed_counts.items() if name in live_parts)
 
     def missed(self) -> dict[str, tuple[str, ...]]:
         """Returns the views that are incomplete in each data center."""
@@ -186,7 +189,10 @@ class CassandraStore(OnlineStore):
         self._sweep(version.view)
 
     def _answered(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
-        """Reads from the first data center with complete data, or else the first to respond."""
+        """Reads entities from the first data center that has complete data.
+
+        Falls back to the first data center that responds.
+        """
         names = self._database.data_centres.read_order()
         lagging: list[str] = []
         for name in names[:-1]:
@@ -272,17 +278,20 @@ class CassandraStore(OnlineStore):
 
 
 class Lacking(Unavailable):
-    """A data center is reachable, but its copy of a view is incomplete."""
+    """Raised when a data center is reachable but its copy of a view is incomplete."""
 
     def __init__(self, data_centre: str, view: str) -> None:
         super().__init__(
-            f"data center {data_centre} has incomplete data for {view}",
+            f"data center {data_centre} has incomplete data for view {view}",
             "Materialize the view again: the data center was down during a write.",
         )
 
 
 def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> VersionEntry | None:
-    """Returns the version for a query time, or an earlier one if it is incomplete locally."""
+    """Returns the version entry to serve at query time ``at``.
+
+    Falls back to an earlier version if the data center's copy is incomplete.
+    """
     version = catalog.version_at(catalog.published_versions(ledger.entries), at)
     if version is None:
         return None
@@ -306,9 +315,12 @@ def _entity_cells(
     cells: Mapping[tuple[bytes, str], bytes],
     positions: Sequence[Head],
 ) -> EntityCells:
-    """Decodes an entity's cells. Each head uses the later of its own and its cell's position."""
-    description = f"a cell of {entry.version.view}"
-    assert entry.tail is not None, "a version is published with its tail"
+    """Decodes an entity's tail and head cells.
+
+    If a cell was written after its head's recorded position, the cell's position is reported.
+    """
+    description = f"a cell of view {entry.version.view}"
+    assert entry.tail is not None, "a published version must have a tail"
     raw = cells.get((key, entry.tail.name))
     tail = None if raw is None else unseal_cell(key, raw, description)
     heads: list[bytes | None] = []

@@ -14,8 +14,8 @@ _MAX_CLAIMS = 10_000
 class EarlyRefresh:
     """Selects one reader to refresh each value during the last quarter of its TTL."""
 
-    def __init__(self, life_us: int) -> None:
-        self._ttl_us = life_us
+    def __init__(self, ttl_us: int) -> None:
+        self._ttl_us = ttl_us
         self._claims: dict[str, int] = {}
         self._lock = threading.Lock()
 

@@ -24,7 +24,10 @@ ReadSnapshot = tuple[Version, KeyLookup, Sequence[KeyLookup | None], tuple[Head,
 
 @dataclass(slots=True)
 class HeadFile:
-    """One partition's head; ``known`` caches the last transaction id read and its position."""
+    """The open LMDB file that stores one partition's head.
+
+    ``known`` caches the most recently read transaction id and head position.
+    """
 
     begin: Callable[[], Any]
     known: tuple[int, Head] = (-1, Head())
@@ -77,7 +80,7 @@ def find(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     cell = tail(stored)
     if cell is not None:
         if crc32(cell, seed) != RESIDUE:
-            raise damage_error(f"a cell of {version.view}")
+            raise damage_error(f"a cell of view {version.view}")
         cell = cell[:-4]
     if not heads:
         return EntityCells(version, cell)
@@ -86,7 +89,7 @@ def find(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
         raw = None if get is None else get(stored)
         if raw is not None:
             if crc32(raw, seed) != RESIDUE:
-                raise damage_error(f"a cell of {version.view}")
+                raise damage_error(f"a cell of view {version.view}")
             raw = raw[:-4]
         cells.append(raw)
     return EntityCells(version, cell, tuple(cells), positions)
@@ -103,7 +106,7 @@ def read_position(txn: Any) -> Head:
     """Reads a head's position. Raises DamagedData if it is missing or corrupt."""
     raw = txn.get(_POSITION)
     if raw is None or crc32(raw, crc32(_POSITION)) != RESIDUE:
-        raise damage_error("the position of a head")
+        raise damage_error("a head's log position")
     return unpack_head(raw[:-4])
 
 

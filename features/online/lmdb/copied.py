@@ -24,7 +24,7 @@ Stamp = tuple[int, int]
 
 
 class CopiedStore(OnlineReads):
-    """A read-only local copy of a shared store. Raises Unavailable until it is first copied.
+    """A read-only local copy of a shared store. Raises Unavailable before the first refresh.
 
     The files of a copy are deleted once they are open, so that they disappear with the process,
     even if it crashes.
@@ -72,7 +72,8 @@ class CopiedStore(OnlineReads):
     def _current(self) -> LmdbStore:
         if self._copy is None:
             raise Unavailable(
-                f"{self._shared.root} has not been copied yet", "Check that a snapshot was taken."
+                f"online store {self._shared.root} has not been copied to this node yet",
+                "Check that a snapshot was taken.",
             )
         return self._copy
 

@@ -116,7 +116,10 @@ class LmdbStore(OnlineStore):
             self._catalog.reader_check()
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
-        with files.translate_errors(f"the tail of {version.view}"), self._new_file(version) as path:
+        with (
+            files.translate_errors(f"the tail of view {version.view}"),
+            self._new_file(version) as path,
+        ):
             count = files.build_tail(path, cells)
             tail = _tail_file(path)
             self._change(version.view, lambda entries: catalog.with_tail(entries, version, tail))
@@ -127,7 +130,7 @@ class LmdbStore(OnlineStore):
     ) -> None:
         catalog.check_partition(version, partition)
         rows = [(stored_key(key), seal_cell(key, cell)) for key, cell in cells]
-        with files.translate_errors(f"the head of {version.view}"):
+        with files.translate_errors(f"the head of view {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
     def publish(self, version: Version) -> None:
@@ -135,7 +138,7 @@ class LmdbStore(OnlineStore):
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
-        with files.translate_errors(f"version {version.number} of {version.view}"):
+        with files.translate_errors(f"version {version.number} of view {version.view}"):
             tail = catalog.entry_of(self._now().of(version.view), version).tail
             if tail is not None:
                 self._check_tail(tail)
@@ -144,7 +147,7 @@ class LmdbStore(OnlineStore):
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        with files.translate_errors(f"the versions of {view}"):
+        with files.translate_errors(f"the version list of view {view}"):
             return catalog.published_versions(self._now().of(view))
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
@@ -167,31 +170,31 @@ class LmdbStore(OnlineStore):
         Raises DamagedData for a tail that is corrupt.
         """
         for view in self.views():
-            with files.translate_errors(f"the versions of {view}"):
+            with files.translate_errors(f"the version list of view {view}"):
                 state = self._now()
                 for version in catalog.published_versions(state.of(view)):
                     tail = catalog.entry_of(state.of(view), version).tail
                     open_view = state.serving.get(view) or self._serve(state, view)
-                    assert tail is not None, "a version is published with its tail"
-                    assert open_view is not None, "a published version can be served"
+                    assert tail is not None, "a published version must have a tail"
+                    assert open_view is not None, "a published version must be readable"
                     self._check_tail(tail)
                     open_view.at(version.cut)
 
     def _check_tail(self, tail: TailFile) -> None:
         if files.checksum_of(self._root / tail.name) != tail.checksum:
-            raise damage_error(f"the tail {tail.name}")
+            raise damage_error(f"tail file {tail.name}")
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple: erasure rewrites the files and leaves no residual data."""
         return ()
 
     def drop(self, version: Version) -> None:
-        with files.translate_errors(f"version {version.number} of {version.view}"):
+        with files.translate_errors(f"version {version.number} of view {version.view}"):
             self._change(version.view, lambda entries: catalog.without_version(entries, version))
             self._now()
 
     def views(self) -> tuple[str, ...]:
-        with files.translate_errors("the versions of all views"):
+        with files.translate_errors("the online store's version lists"):
             state = self._now()
             return tuple(sorted({e.version.view for view in state.entries.values() for e in view}))
 
@@ -217,7 +220,7 @@ class LmdbStore(OnlineStore):
                 tail = tail if name == tail.name else _tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
 
-        with files.translate_errors(f"the versions of {view}"):
+        with files.translate_errors(f"the version list of view {view}"):
             self._change(view, lambda entries: tuple(map(erase_from_entry, entries)))
             self._now()
         return sum(removed)
@@ -238,13 +241,13 @@ class LmdbStore(OnlineStore):
     def _read(
         self, state: _CatalogState, entities: Sequence[EntityKey], at: int
     ) -> list[EntityCells]:
-        serving = state.serving
+        open_views = state.serving
         snapshots: dict[str, ReadSnapshot] = {}  # one snapshot per view for the whole batch
         results = []
         for view, key in entities:
             snapshot = snapshots.get(view)
             if snapshot is None:
-                open_view = serving.get(view) or self._serve(state, view)
+                open_view = open_views.get(view) or self._serve(state, view)
                 if open_view is None:
                     results.append(EntityCells())
                     continue
@@ -257,16 +260,16 @@ class LmdbStore(OnlineStore):
         versions = catalog.published_versions(entries)
         if not versions:
             return None
-        current, *before = [
+        current, *previous = [
             functools.partial(self._open, catalog.entry_of(entries, version))
             for version in versions[:2]
         ]
-        serving = _OpenView(current(), versions, before[0] if before else current)
-        state.serving[view] = serving
-        return serving
+        open_view = _OpenView(current(), versions, previous[0] if previous else current)
+        state.serving[view] = open_view
+        return open_view
 
     def _open(self, entry: VersionEntry) -> VersionFiles:
-        assert entry.tail is not None, "a version is published with its tail"
+        assert entry.tail is not None, "a published version must have a tail"
         heads = [self._open_head(name).begin if name else None for name in entry.heads]
         return VersionFiles(
             entry.version,
@@ -278,7 +281,7 @@ class LmdbStore(OnlineStore):
     def _open_tail(self, tail: TailFile) -> Any:
         path = self._root / tail.name
         if path.stat().st_size != tail.size:
-            raise damage_error(f"the tail {tail.name}")
+            raise damage_error(f"tail file {tail.name}")
         return self._opened(tail.name, readonly=True, lock=False, map_size=tail.size)
 
     def _open_head(self, name: str, create: bool = False) -> Any:
@@ -305,12 +308,12 @@ class LmdbStore(OnlineStore):
                 return old
             raw = dict(txn.cursor())
             entries = {key: new for key in raw if (new := _decode_entries(old, key, raw[key]))}
-            serving = {
+            open_views = {
                 view: open_view
                 for view, open_view in list(old.serving.items())
                 if old.raw.get(key := stored_key(view.encode())) == raw.get(key)
             }
-            self._state = _CatalogState(txn.id(), raw, entries, serving)
+            self._state = _CatalogState(txn.id(), raw, entries, open_views)
             referenced_files = catalog.files(entry for view in entries.values() for entry in view)
             for name in self._environments.keys() - referenced_files:
                 del self._environments[name]

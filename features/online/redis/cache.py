@@ -88,7 +88,7 @@ class RedisTier(CacheTier):
             return list(pipe.execute())
 
     def _group_by_server(self, names: Sequence[bytes]) -> list[tuple[Any, Sequence[int]]]:
-        """Returns each server with the indexes of the names that it owns."""
+        """Groups cache keys by server, returning each server with its indexes into ``names``."""
         self._find_servers()
         if self._cluster is None:
             return [(self._client, range(len(names)))]

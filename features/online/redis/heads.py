@@ -1,4 +1,4 @@
-"""Atomic writes of any size to heads in Redis.
+"""Writes head updates of any size to Redis atomically.
 
 A script blocks all other Redis clients, so only a small flush runs as a single script. A large
 flush is written in batches to a separate piece, which then atomically overlays the head: readers
@@ -38,10 +38,10 @@ _INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
 class RedisHeadWriter:
     """Writes head cells and positions to Redis. Errors from redis-py are not translated."""
 
-    def __init__(self, client: redis.Redis, versions: Versions, portion: BatchLimits) -> None:
+    def __init__(self, client: redis.Redis, versions: Versions, batch_limits: BatchLimits) -> None:
         self._client = client
         self._versions = versions
-        self._portion = portion
+        self._portion = batch_limits
         self._written_offsets: dict[str, int] = {}
         self._write_script = client.register_script(WRITE_HEAD)
         self._attach_script = client.register_script(ATTACH_OVERLAY)
@@ -58,7 +58,10 @@ class RedisHeadWriter:
             self._write_large(version, partition, itertools.chain((first, second), batches), head)
 
     def merge_overlays(self, view: str) -> StoredVersions:
-        """Merges all overlays, even those of dead writers, and returns the view's versions."""
+        """Merges all pending overlays into their heads and returns the view's versions.
+
+        This includes overlays left behind by crashed writers.
+        """
         for _ in range(MAX_ATTEMPTS):
             current = self._versions.now(view)
             if pieces(current.entries) == files(current.entries):
@@ -111,11 +114,11 @@ class RedisHeadWriter:
         for _ in range(MAX_ATTEMPTS):
             current, name = self._merge_overlay(version, partition)
             layer_names = overlay if name is None else f"{overlay} {name}"
-            after = encode(with_head(current.entries, version, partition, layer_names))
+            new_entries = encode(with_head(current.entries, version, partition, layer_names))
             base = self._versions.piece_key(name or overlay)
             status = self._attach_script(
                 keys=[self._versions.key(view), base, self._versions.piece_key(overlay)],
-                args=[*self._script_args(current, name or overlay, head), after, cell_count],
+                args=[*self._script_args(current, name or overlay, head), new_entries, cell_count],
             )
             if self._is_done(view, name or overlay, head, status):
                 return

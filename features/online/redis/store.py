@@ -80,7 +80,7 @@ class RedisStore(OnlineStore):
         from this process.
         """
         catalog.check_partition(version, partition)
-        with translate_errors(f"the head of {version.view}"):
+        with translate_errors(f"the head of view {version.view}"):
             self._heads.write(version, partition, cells, head)
 
     def publish(self, version: Version) -> None:
@@ -88,18 +88,18 @@ class RedisStore(OnlineStore):
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
-        with translate_errors(f"version {version.number} of {version.view}"):
+        with translate_errors(f"version {version.number} of view {version.view}"):
             tail = catalog.entry_of(self._versions.now(version.view).entries, version).tail
             if tail is not None:
                 key = self._versions.piece_key(tail.name)
                 if self._client.hlen(key) != tail.size + 1:
-                    raise damage_error(f"the tail of {version.view}")
+                    raise damage_error(f"the tail of view {version.view}")
             self._versions.change(
                 version.view, lambda entries: catalog.with_current_version(entries, version)
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        with translate_errors(f"the versions of {view}"):
+        with translate_errors(f"the version list of view {view}"):
             return catalog.published_versions(self._versions.now(view).entries)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
@@ -114,7 +114,7 @@ class RedisStore(OnlineStore):
         raise versions.contention_error(entities[0][0])
 
     def views(self) -> tuple[str, ...]:
-        with translate_errors("the views of the online store"):
+        with translate_errors("the online store's view list"):
             names = sorted(
                 key.decode() for key in keys_with_prefix(self._client, self._versions.key(""))
             )
@@ -126,22 +126,22 @@ class RedisStore(OnlineStore):
         Pieces of any view that are still being written are removed too, and their writers fail.
         """
         erased, cells = set(keys), 0
-        with translate_errors(f"the versions of {view}"):
+        with translate_errors(f"the version list of view {view}"):
             for _ in range(versions.MAX_ATTEMPTS):
                 current = self._heads.merge_overlays(view)
-                after, count = self._erasure.plan(current.entries, erased)
+                new_entries, count = self._erasure.plan(current.entries, erased)
                 cells = max(cells, count)  # a response may have been lost
-                if not count or self._erasure.apply(view, current, after, erased):
+                if not count or self._erasure.apply(view, current, new_entries, erased):
                     self._erasure.finish()
                     return cells
         raise versions.contention_error(view)
 
     def remains(self) -> tuple[str, ...]:
         """Describes the copies that an erasure cannot reach: replicas and backups."""
-        return ("replicas and backups of Redis: until they are replaced by new ones",)
+        return ("Redis replicas and backups: erased data remains until they are replaced",)
 
     def drop(self, version: Version) -> None:
-        with translate_errors(f"version {version.number} of {version.view}"):
+        with translate_errors(f"version {version.number} of view {version.view}"):
             self._versions.change(
                 version.view, lambda entries: catalog.without_version(entries, version)
             )
@@ -194,7 +194,7 @@ class ViewQuery:
         return [piece for name in names for piece in versions.layers(name)]
 
     def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, EntityCells]:
-        """Returns the cells by key, consuming one reply per piece. Raises DamagedData."""
+        """Parses Redis replies (one per piece) into cells by key. May raise DamagedData."""
         if self.entry is None:
             return dict.fromkeys(self.keys, _UNPUBLISHED)
         entry, version = self.entry, self.entry.version
@@ -207,7 +207,9 @@ class ViewQuery:
                 positions.append(Head(0, None, version.cut))
                 continue
             mark, *cells = self._verify_cells(next(replies))
-            positions.append(unpack_head(unseal_cell(MARK, mark or b"", f"a head of {self.view}")))
+            positions.append(
+                unpack_head(unseal_cell(MARK, mark or b"", f"a head of view {self.view}"))
+            )
             for _ in versions.layers(name)[1:]:
                 base = self._verify_cells(next(replies))[1:]
                 cells = [b if cell is None else cell for cell, b in zip(cells, base, strict=True)]
@@ -223,8 +225,8 @@ class ViewQuery:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
         mark, *raw = reply
         if not mark:
-            raise damage_error(f"a version of {self.view}")
-        description = f"a cell of {self.view}"
+            raise damage_error(f"a version of view {self.view}")
+        description = f"a cell of view {self.view}"
         cells = [
             None if cell is None else unseal_cell(key, cell, description)
             for key, cell in zip(self.keys, raw, strict=True)

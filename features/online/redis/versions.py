@@ -47,7 +47,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class BatchLimits:
-    """Limits the size of one write command or script, which blocks other Redis clients."""
+    """Size limits that prevent a single write from blocking other Redis clients for long."""
 
     cells: int = 2_000
     size: int = 1 << 20
@@ -97,13 +97,13 @@ class Versions:
         """Replaces a view's versions and pieces; retries if another process changed them."""
         for _ in range(MAX_ATTEMPTS):
             current = self.now(view)
-            after = change(current.entries)
-            if after == current.entries:
+            new_entries = change(current.entries)
+            if new_entries == current.entries:
                 return
-            obsolete = sorted(pieces(current.entries) - pieces(after))
-            status = self._compare_and_set(view, current, encode(after), new, obsolete)
+            obsolete = sorted(pieces(current.entries) - pieces(new_entries))
+            status = self._compare_and_set(view, current, encode(new_entries), new, obsolete)
             if status == LOST:
-                raise damage_error(f"the tail of {view}")
+                raise damage_error(f"the tail of view {view}")
             if status != STALE:
                 return
         raise contention_error(view)
@@ -112,7 +112,7 @@ class Versions:
         self,
         view: str,
         current: StoredVersions,
-        after: bytes,
+        new_entries: bytes,
         new: Piece | None,
         obsolete: list[str],
     ) -> int:
@@ -121,7 +121,7 @@ class Versions:
         created = self.piece_key(new.name) if new else key
         status = self._change_script(
             keys=[key, created, *map(self.piece_key, obsolete)],
-            args=[current.raw or b"", after, kind, mark],
+            args=[current.raw or b"", new_entries, kind, mark],
         )
         return int(status)
 
@@ -141,7 +141,7 @@ class Versions:
         if count == LOST:
             raise Unavailable(
                 "Redis lost part of a version while it was being written",
-                "Set its maxmemory-policy to noeviction, and try again.",
+                "Set maxmemory-policy to noeviction in Redis, then try again.",
             )
         return count
 
@@ -166,6 +166,6 @@ def pieces(entries: Iterable[VersionEntry]) -> set[str]:
 def contention_error(view: str) -> Unavailable:
     """Returns the error for too many concurrent changes to a view's versions."""
     return Unavailable(
-        f"cannot read the versions of {view}: too many concurrent changes",
+        f"cannot read the version list of view {view}: too many concurrent changes",
         "Check whether other processes are publishing this view.",
     )

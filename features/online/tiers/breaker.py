@@ -49,9 +49,11 @@ class TimelyReads(OnlineReads):
     abandoned at the deadline. Raises DeadlinePassed (an Unavailable) on timeout.
     """
 
-    def __init__(self, store: OnlineReads, limited: Sequence[tuple[int, OnlineReads]] = ()) -> None:
+    def __init__(
+        self, store: OnlineReads, clients_by_timeout: Sequence[tuple[int, OnlineReads]] = ()
+    ) -> None:
         self._store = store
-        self._limited = limited
+        self._limited = clients_by_timeout
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="tondo:read")
 
     def versions(self, view: str) -> tuple[Version, ...]:

@@ -42,7 +42,7 @@ class CacheTier(Protocol):
         ...
 
     def put(self, items: Sequence[CacheItem]) -> None:
-        """Stores the items, replacing older ones."""
+        """Stores the items, overwriting existing values for the same keys."""
         ...
 
 
@@ -92,13 +92,13 @@ Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
-def shared_life(life_us: int, key: bytes, *, is_known: bool = True) -> int:
-    """Returns the jittered TTL of an entity's cells in shared caches, at most ``life_us``."""
-    return jittered_ttl(life_us, key, is_known=is_known, spread=_JITTER_DIVISOR)
+def shared_life(ttl_us: int, key: bytes, *, is_known: bool = True) -> int:
+    """Returns the jittered TTL of an entity's cells in shared caches, at most ``ttl_us``."""
+    return jittered_ttl(ttl_us, key, is_known=is_known, spread=_JITTER_DIVISOR)
 
 
 class CachedReads(OnlineReads):
-    """A read-through cache: reads from ``tier`` first, and fetches misses once from ``below``.
+    """A read-through cache that checks ``tier`` first and fetches misses from ``below``.
 
     A result is valid for ``life_us`` after the store returned it, however many caches it passed
     through. Age is measured in query time, so replays see realistic cache ages. Cache keys include
@@ -226,9 +226,11 @@ class CachedReads(OnlineReads):
             with contextlib.suppress(Unavailable):
                 self._breaker.call(lambda: self._tier.put(items))
 
-    def _origin(self, tier: str, result: EntityCells, key: bytes, fetched: int) -> Origin:
+    def _origin(self, tier: str, result: EntityCells, key: bytes, fetched_at: int) -> Origin:
         is_known = result.tail is not None or any(cell is not None for cell in result.heads)
-        return Origin(tier, fetched, fetched + shared_life(self._life, key, is_known=is_known))
+        return Origin(
+            tier, fetched_at, fetched_at + shared_life(self._life, key, is_known=is_known)
+        )
 
 
 def cache_key(version: Version, key: bytes) -> bytes:
@@ -241,14 +243,14 @@ def _digest(version: Version) -> bytes:
     return blake2b(repr(astuple(version)).encode(), digest_size=32).digest()
 
 
-def pack_result(name: bytes, result: EntityCells, fetched: int) -> bytes:
+def pack_result(name: bytes, result: EntityCells, fetched_at: int) -> bytes:
     """Encodes an entity's cells and their fetch time (µs) for the cache."""
     cells = (b"" if cell is None else cell for cell in (result.tail, *result.heads))
     lengths = (
         _ABSENT_LENGTH if cell is None else _LENGTH.pack(len(cell))
         for cell in (result.tail, *result.heads)
     )
-    parts = chain([_FETCH_TIME.pack(fetched)], lengths, map(pack_head, result.positions), cells)
+    parts = chain([_FETCH_TIME.pack(fetched_at)], lengths, map(pack_head, result.positions), cells)
     return seal_cell(name, b"".join(parts))
 
 
@@ -258,7 +260,7 @@ def unpack_result(name: bytes, raw: bytes, version: Version) -> tuple[EntityCell
         raw = unseal_cell(name, raw, "a cached cell")
     except DamagedData:
         return None
-    (fetched,) = _FETCH_TIME.unpack_from(raw)
+    (fetched_at,) = _FETCH_TIME.unpack_from(raw)
     count, offset = version.partitions + 1, _FETCH_TIME.size
     lengths = [_LENGTH.unpack_from(raw, offset + i * _LENGTH.size)[0] for i in range(count)]
     offset += count * _LENGTH.size
@@ -270,7 +272,7 @@ def unpack_result(name: bytes, raw: bytes, version: Version) -> tuple[EntityCell
     for length in lengths:
         cells.append(None if length < 0 else raw[offset : offset + length])
         offset += max(length, 0)
-    return EntityCells(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched
+    return EntityCells(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched_at
 
 
 class SingleFlight(Generic[Key, Value]):
