@@ -1,4 +1,4 @@
-"""``tondo features erase``."""
+"""The ``tondo features erase`` command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ app = typer.Typer()
 
 @app.command()
 def erase(
-    entity: Annotated[str, typer.Argument(help="The entity definition, such as carrier.")],
+    entity: Annotated[str, typer.Argument(help="The entity name, such as carrier.")],
     key: Annotated[
         list[str], typer.Option(metavar="K=V", help="A key column and value; repeat per column.")
     ],
@@ -34,11 +34,13 @@ def erase(
     ] = False,
     include: Annotated[
         list[str] | None,
-        typer.Option(metavar="PLACE", help="Erase from a location listed as undecided."),
+        typer.Option(
+            metavar="PLACE", help="Also erase from a location that --dry-run lists as undecided."
+        ),
     ] = None,
     exclude: Annotated[
         list[str] | None,
-        typer.Option(metavar="PLACE", help="Skip a location listed as undecided."),
+        typer.Option(metavar="PLACE", help="Skip a location that --dry-run lists as undecided."),
     ] = None,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
@@ -108,7 +110,7 @@ def _format_plan(plan: ErasurePlan) -> str:
     if plan["materializeAgain"]:
         lines.append(_format_materialize_warning(plan["materializeAgain"]))
     if plan["acrossProjects"]:
-        lines.append("This erasure needs --across-projects.")
+        lines.append("This erasure requires --across-projects.")
     return "\n".join([*lines, "Nothing was erased."])
 
 
@@ -120,7 +122,7 @@ def _format_materialize_warning(views: list[str]) -> str:
 
 
 def _format_result(result: ErasureResult) -> str:
-    proof = f"proof {result['erasure']} (tondo home, erasures/)"
+    proof = f"proof {result['erasure']} (saved in erasures/ in the Tondo home)"
     if result["nothingToDo"]:
         return f"nothing to do: no data about this entity was found; {proof}"
     cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in result["places"]]
@@ -129,7 +131,7 @@ def _format_result(result: ErasureResult) -> str:
         f"searched {searched['files']:,} files, {searched['bytes']:,} bytes: "
         f"found in {searched['found']}"
         if searched["done"]
-        else f"not searched byte by byte: {searched['why']}"
+        else f"byte-level search skipped: {searched['why']}"
     )
     lines = align_columns([["PLACE", "NAME", "ROWS", "HOW"], *cells])
     lines += [search, *(f"LEFT: {left}" for left in result["left"])]
@@ -141,7 +143,7 @@ def _format_result(result: ErasureResult) -> str:
         for name in result.get("related", ())
     ]
     lines += [
-        f"other entities lack their online features until you run: tondo features materialize {v}"
+        f"to restore other entities' online features, run: tondo features materialize {v}"
         for v in result.get("materializeAgain", ())
     ]
     lines += [f"remains: {remains}" for remains in result.get("remains", ())]

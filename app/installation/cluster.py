@@ -75,7 +75,7 @@ class Cluster:
         }
 
     def alive(self) -> bool:
-        """Returns whether the head process is running; always true for a joined cluster."""
+        """Returns whether the head process is running. Always True for an external cluster."""
         return not self.owned or same_process(self.pid, self.started_at)
 
 
@@ -90,7 +90,7 @@ def read_cluster(path: Path) -> Cluster | None:
         return None
     except (ValueError, TypeError) as error:
         raise DamagedData(
-            f"{path} cannot be read: {error}", "Remove it if no Tondo process is running."
+            f"{path} cannot be read: {error}", "Remove the file if no Tondo process is running."
         ) from None
     home, recorded_home = path.parent.parent, Path(cluster.home)
     if not recorded_home.exists():  # moved while the cluster was up, and now managed from here
@@ -141,7 +141,7 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
 
 
 def require_connection(cluster: Cluster | None) -> Cluster:
-    """Connects this process to the cluster and returns it. Raises Unavailable if it is down."""
+    """Connects to the cluster and returns the cluster. Raises Unavailable if it is down."""
     if cluster is None or not cluster.alive():
         raise Unavailable("the platform is down", "Run `tondo up`.")
     connect(cluster)

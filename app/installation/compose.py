@@ -79,9 +79,10 @@ _READ_TIMEOUTS_S = (0.35, 0.09, 0.035)
 class Platform:
     """A Tondo installation: its settings, its home directory and factories for its stores.
 
-    Names are resolved relative to ``project``, if set; ``*`` selects stored names. ``config`` is
-    the settings file, if known. With an ``identity``, names resolve only to resources that the
-    caller can see.
+    Attributes:
+        project: The project that names are resolved against. ``*`` uses stored names unchanged.
+        config: The path of the settings file, if known.
+        identity: If set, names resolve only to resources that this caller can view.
     """
 
     settings: Settings
@@ -112,7 +113,7 @@ class Platform:
 
     @property
     def has_lake(self) -> bool:
-        """Whether a lake may exist. Unlike ``lake()``, this does not create one."""
+        """Whether the lake may already exist. Unlike ``lake()``, this never creates it."""
         return bool(self.settings.state.url) or self.home.lake.exists()
 
     def lake(self) -> MaintainedLake:
@@ -325,7 +326,7 @@ class Platform:
         return KeyFile(self.home.keys, self.clock)
 
     def database(self, file: Path) -> StateDatabase:
-        """Returns a store's database: the SQLite file, or the PostgreSQL schema named after it."""
+        """Returns a store's database: SQLite at ``file``, or the matching PostgreSQL schema."""
         settings = self.settings.state
         return state_schema(settings, f"tondo_{file.stem}") if settings.url else SqliteFile(file)
 
@@ -672,7 +673,7 @@ def _rewrite_paths(platform: Platform, old_home: Path) -> None:
 
 
 def _rebase_path(old_path: str, old_home: Path, new_home: Path) -> str:
-    """Rebases a path from the old home to the new one; unchanged if the result does not exist."""
+    """Rebases a path onto the new home. Returns ``old_path`` if the new path does not exist."""
     if not old_path:
         return old_path
     relative = os.path.relpath(Path(old_path).resolve(), old_home.parent.resolve() / old_home.name)

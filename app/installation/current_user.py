@@ -9,7 +9,7 @@ from tondo.app.installation.jobs.submitters import current_submitter
 
 
 def whoami() -> str:
-    """Returns the current actor's name: the API caller, the job's submitter or the OS user."""
+    """Returns the current user's name: the API caller, the job's submitter or the OS user."""
     if (identity := caller.get() or current_submitter()) is not None:
         return identity.name
     try:

@@ -20,7 +20,7 @@ def missing_clients(settings: Settings) -> Iterator[SettingsError]:
     """Yields an error for each setting whose client library is not installed."""
     for setting, module in _required_modules(settings):
         if is_missing(module):
-            what = f"{setting} needs the module {module}, which is not installed"
+            what = f"{setting} requires module {module}, which is not installed"
             yield SettingsError(what, module_install_hint(module))
 
 

@@ -35,7 +35,7 @@ def machine_environment(settings: Settings, config: Path | None) -> dict[str, st
     folder = Path(LOCAL)
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.stat().st_uid != os.getuid():
-        what = f"{LOCAL} belongs to another user"
+        what = f"folder {LOCAL} belongs to another user"
         raise SettingsError(what, "Start Ray as that user, or remove the folder.")
     variables = node_environment(settings)
     # `ray down` stops only the head. With Ray's default timeout, workers exit within a minute.

@@ -123,7 +123,7 @@ def nodes_without_home(home: Home) -> dict[str, str]:
 
 
 def home_placement(home: Home) -> dict[str, Any]:
-    """Returns Ray options that pin work to the home's node; empty if all nodes share the home."""
+    """Returns Ray options that pin a task to the head node, or {} if the home is shared."""
     is_on_all_nodes = is_shared(home.root) or announced_cluster_id() is None
     return {} if is_on_all_nodes else {"resources": {_HEAD_RESOURCE: _PIN_AMOUNT}}
 
@@ -152,7 +152,8 @@ def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
     if missing_resources or missing_labels:
         names = ", ".join(missing_resources + missing_labels)
         raise Conflict(
-            f"the head node, which stores the platform's files, lacks {names}",
+            "this task must run on the head node to access the platform's files, "
+            f"but that node lacks {names}",
             "Use a larger head node, or set TONDO_HOME to a folder that all nodes share.",
         )
     return {**options, **home_placement(home)}
@@ -179,7 +180,7 @@ def sync_home(home: Home) -> None:
 
 @contextmanager
 def home_ownership_lock(home: Home) -> Iterator[None]:
-    """Holds the lock for switching this node's home between primary and copy."""
+    """Acquires the lock that guards whether this node's home is the primary or a copy."""
     home.run.mkdir(parents=True, exist_ok=True)
     with exclusive_file_lock(home.run / "copied.lock"):
         yield
@@ -194,26 +195,26 @@ def _is_primary_home(home: Home, cluster: str) -> bool:
 
 
 def run_periodically(
-    work: Callable[[], object],
-    every_s: float = _POLL_S,
-    problem: str = "cannot copy the home's files",
+    callback: Callable[[], object],
+    interval_s: float = _POLL_S,
+    error_prefix: str = "cannot copy files from the home directory",
 ) -> None:
-    """Calls ``work`` now and then every ``every_s`` seconds, in a daemon thread.
+    """Calls ``callback`` now and then every ``interval_s`` seconds, in a daemon thread.
 
-    Failures are logged as warnings prefixed with ``problem``.
+    Failures are logged as warnings prefixed with ``error_prefix``.
     """
 
     def repeat() -> None:
         pause, last_error = threading.Event(), ""
         while True:
             try:
-                work()
+                callback()
                 last_error = ""
             except Exception as error:  # for example, the Ray head or object storage is down
                 if last_error != str(error):
                     last_error = str(error)
-                    _log.warning("%s: %s", problem, error)
-            pause.wait(every_s)
+                    _log.warning("%s: %s", error_prefix, error)
+            pause.wait(interval_s)
 
     threading.Thread(target=repeat, name="tondo:nodes", daemon=True).start()
 

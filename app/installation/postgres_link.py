@@ -47,8 +47,8 @@ def open_connection(url: str, password_file: str = "") -> PostgresConnection:
 def shared_session_error() -> SettingsError:
     """Returns the error for a connection whose session is shared by a pooler."""
     return SettingsError(
-        "state.url points to a pooler whose clients share sessions, so locks cannot prevent a"
-        " second process from writing",
+        "state.url points to a connection pooler that shares sessions between clients, so locks"
+        " cannot prevent concurrent writes",
         "Point state.url directly at the server, or at a pool with pool_mode=session.",
     )
 

@@ -42,7 +42,7 @@ def started_services(home: Home) -> list[Service]:
     except FileNotFoundError:
         return []
     except (ValueError, KeyError, TypeError):
-        hint = "Delete it, and run tondo llm start or tondo mlflow start if you use them."
+        hint = "Delete the file, then run tondo llm start or tondo mlflow start as needed."
         raise DamagedData(f"{home.services} is damaged", hint) from None
 
 

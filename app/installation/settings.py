@@ -117,7 +117,7 @@ class HttpSettings(_SettingsGroup):
     @model_validator(mode="after")
     def _require_auth_unless_local(self) -> HttpSettings:
         if self.auth == "off" and not self.is_local:
-            raise ValueError(f"auth: off is allowed on loopback only, not on host {self.host}")
+            raise ValueError(f"auth: off requires a loopback host, got {self.host}")
         return self
 
 
@@ -203,8 +203,8 @@ class ServingSettings(_SettingsGroup):
         required_ports = self.replica_limit * len(self.places)
         if self.last_replica_port - self.first_replica_port < required_ports - 1:
             raise ValueError(
-                f"ports {self.first_replica_port} to {self.last_replica_port} are too few for "
-                f"{required_ports} replicas"
+                f"port range {self.first_replica_port} to {self.last_replica_port} is too small "
+                f"for {required_ports} replicas"
             )
         return self
 
@@ -432,7 +432,9 @@ class Settings(_SettingsGroup):
         for key, port in ports.items():
             other_key = keys_by_port.setdefault(port, key) if port else key
             if other_key != key:
-                raise ValueError(f"{other_key} and {key} are both {port}: each needs its own port")
+                raise ValueError(
+                    f"{other_key} and {key} must use different ports, but both are {port}"
+                )
         return self
 
 
@@ -445,7 +447,7 @@ def deprecations(settings: Settings) -> list[tuple[str, str]]:
 
 
 def single_node_settings(settings: Settings) -> list[str]:
-    """Returns the names of the settings whose values prevent running on multiple nodes."""
+    """Returns the names of the settings that restrict the platform to a single node."""
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     embedded_stores = [name for name, value in stores.items() if value == "embedded"]
     has_own_disks = bool(settings.storage.url) and not is_shared(settings.home)
@@ -473,7 +475,7 @@ def load_settings(
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
     except RuntimeError as error:
-        what = f"setting home = {str(settings.home)!r}: {error}"
+        what = f"invalid setting home = {str(settings.home)!r}: {error}"
         raise SettingsError(what, "Use an absolute path.") from None
     return settings.model_copy(update={"home": Path(os.path.abspath(home))})
 
@@ -482,11 +484,13 @@ def _warn_about_coerced_values(overrides: Mapping[str, Any], settings: Settings,
     for path, value, parsed in find_suspicious_values(overrides, settings.model_dump(mode="json")):
         key = ".".join(map(str, path))
         if value is not None:
-            _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), parsed)
+            _log.warning(
+                "%s: %s is %s; interpreting it as %g", file, key, str(value).lower(), parsed
+            )
         elif parsed not in ("", None) and not isinstance(
             parsed, dict
         ):  # a group may be all comments
-            _log.warning("%s: %s is blank, and is ignored", file, key)
+            _log.warning("%s: %s is blank and will be ignored", file, key)
 
 
 def config_file(config: Path | None, environ: Mapping[str, str]) -> str:
@@ -583,7 +587,8 @@ def _read_settings_file(path: Path) -> dict[str, Any]:
         data = read_yaml_text(path.read_text())
     except OSError as error:
         raise SettingsError(
-            f"settings file {path}: {error.strerror}", f"For examples, see {CONFIGS}/*.yaml."
+            f"cannot read settings file {path}: {error.strerror}",
+            f"For examples, see {CONFIGS}/*.yaml.",
         ) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise SettingsError(
@@ -622,7 +627,7 @@ def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict
     for name in sorted(n for n in environ if n.startswith(PREFIX) and n not in _NOT_SETTINGS):
         if name not in keys:
             raise SettingsError(
-                f"the environment variable {name} is not a setting",
+                f"environment variable {name} does not match any setting",
                 did_you_mean(name, keys, "variables"),
             )
         *groups, setting = keys[name].split(".")

@@ -38,7 +38,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
         batch_owners = set() if before.source_owners(table) else before.batch_owners(table)
         if _is_owned_by_others(after.derived_owners(table) | batch_owners, project):
             raise Conflict(
-                f"{resource.address}: the table {table} belongs to another project",
+                f"{resource.address}: table {table} belongs to another project",
                 "Set the source's table= to a different name.",
             )
         dead_letters = f"{table}{DEAD_LETTERS}"
@@ -46,8 +46,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
             after.direct_owners(dead_letters), project
         ):
             raise Conflict(
-                f"{resource.address}: its dead letters would go to {dead_letters}, "
-                "which belongs to another project",
+                f"{resource.address}: dead-letter table {dead_letters} belongs to another project",
                 "Set the source's table= to a different name.",
             )
     new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
@@ -55,8 +54,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
         project = new_logs.get(family_table(table), "")
         if project and _is_owned_by_others(after.direct_owners(table), project):
             raise Conflict(
-                f"a new model would log its predictions to {table}, which belongs to another "
-                "project",
+                f"the new model's prediction log table {table} belongs to another project",
                 "Choose another name for the model.",
             )
 
@@ -64,7 +62,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
 def predictions_table(platform: Platform, project: str, name: str) -> str:
     """Returns a project's batch predictions table, prefixed if another project owns ``name``.
 
-    Raises Conflict for the project's own dead letters and prediction logs.
+    Raises Conflict if the table is reserved for dead letters or a prediction log.
     """
     owners = _TableOwners(platform)
     table = owners.batch_table(project, name) or next(
@@ -74,8 +72,8 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
     )
     if owners.derived_owners(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
-        hint = "Choose a new table, or the table of one of this project's sources."
-        raise Conflict(f"{table} is reserved for {content}", hint)
+        hint = "Choose a new table name, or one of this project's source tables."
+        raise Conflict(f"table {table} is reserved for {content}", hint)
     return table
 
 
@@ -122,7 +120,7 @@ class _TableOwners:
         return (self._current.get(table) or {self._former.get(table, "")}) & self._projects
 
     def batch_owners(self, table: str) -> set[str]:
-        """Returns the project that wrote batch predictions to the table, if any, as a set."""
+        """Returns a set with the project that wrote the table's batch predictions, if any."""
         if table not in self._tables:
             return set()
         summary = self._platform.lake().describe(table).summary
@@ -133,7 +131,7 @@ class _TableOwners:
         return self.source_owners(table) or self.batch_owners(table)
 
     def all_owners(self, table: str) -> set[str]:
-        """Returns the projects that own the table or, failing that, its name prefix."""
+        """Returns the projects that own a table, falling back to a match on its name prefix."""
         return self.derived_owners(table) or self.direct_owners(table) or self.prefix_owners(table)
 
     def batch_table(self, project: str, name: str) -> str | None:

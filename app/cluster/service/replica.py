@@ -72,7 +72,7 @@ def _shared_package_path(model: DesiredModel) -> Path:
 
 @dataclass(slots=True, eq=False)
 class ReplicaLoader:
-    """Loads a replica's models and feature services. They share one cached reader, ``reads``.
+    """Loads a replica's models and feature services, which share the cached reader ``reads``.
 
     Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
     shorter streaming window reads ``store`` directly. ``inputs`` tracks model inputs and outputs,
@@ -269,7 +269,7 @@ def _create_traces(platform: Platform) -> ReplicaTraces | None:
 
 
 def _open_outage_snapshots(platform: Platform) -> OnlineReads | None:
-    """Opens the outage snapshots. They are optional, so on error this logs and returns None."""
+    """Opens the optional outage snapshots. On failure, logs the error and returns None."""
     try:
         return platform.outage_reads()
     except FeatureError as error:

@@ -18,7 +18,7 @@ def up(platform: Platform, address: str | None, report: ProgressCallback) -> str
 
 
 def restart(platform: Platform, report: ProgressCallback) -> str:
-    """Replaces a running platform's processes; returns a summary."""
+    """Restarts a running platform's processes and returns a summary."""
     with audit_failures(platform, PLATFORM, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
     return _resume_and_summarize(platform, summary, "tondo restart")

@@ -182,7 +182,7 @@ def _reconnect(cluster: Cluster) -> Any:
 
 
 def _check_home_node(home: Home, cluster: Cluster) -> None:
-    """Raises Conflict unless this node is the one that stores the home."""
+    """Raises Conflict if the home directory is stored on a different node."""
     connect(cluster)
     if not has_home(home):
         raise Conflict(
@@ -231,8 +231,8 @@ def check_nodes(settings: Settings, nodes: int) -> None:
         raise Conflict(
             f"the cluster has {nodes} nodes, but {', '.join(local_settings)} "
             f"{'keep' if len(local_settings) > 1 else 'keeps'} state on a single node's disk",
-            "Set online.store and stream.log to servers and stream.checkpoint_dir to a folder on "
-            "each node's own disk, or join a single-node cluster.",
+            "Use server backends for online.store and stream.log, and set stream.checkpoint_dir "
+            "to a node-local folder. Alternatively, join a single-node cluster.",
         )
 
 

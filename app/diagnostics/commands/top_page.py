@@ -50,7 +50,7 @@ def render_overview(before: PlatformOverview, now: PlatformOverview) -> Renderab
 def _attention_section(rows: Sequence[AttentionItem]) -> RenderableType:
     if not rows:
         return Text("All is well", style="bold green")
-    text = Text(f"{format_count(len(rows), 'thing')} to look at", style="bold red")
+    text = Text(f"{format_count(len(rows), 'issue')} found", style="bold red")
     groups: dict[tuple[str, str], list[AttentionItem]] = {}
     for row in rows:
         groups.setdefault((row["text"], row["hint"]), []).append(row)
@@ -84,18 +84,18 @@ def _format_min_budget(budgets: Sequence[float]) -> Text:
     return Text(f"{min(budgets):.0%}", style="" if min(budgets) > 0.25 else "red")
 
 
-def _deployments_table(before: PlatformOverview, now: PlatformOverview) -> Table:
+def _deployments_table(previous: PlatformOverview, current: PlatformOverview) -> Table:
     """Builds the deployments table, busiest first."""
     table = _create_table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
     # Replica counts miss requests that never arrived, so show the health state too.
-    has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
+    has_states = any(row.get("state", "ok") != "ok" for row in current["deployments"])
     if has_states:
         table.add_column("STATE", no_wrap=True)
-    seconds = (_sample_time(now) - _sample_time(before)).total_seconds()
-    previous_traffic = {row["deployment"]: row["traffic"] for row in before["deployments"]}
+    seconds = (_sample_time(current) - _sample_time(previous)).total_seconds()
+    previous_traffic = {row["deployment"]: row["traffic"] for row in previous["deployments"]}
     recent_traffic = [
         (traffic_between(previous_traffic.get(row["deployment"]), row["traffic"]), row)
-        for row in now["deployments"]
+        for row in current["deployments"]
     ]
     for traffic, row in sorted(recent_traffic, key=lambda each: -each[0].requests):
         budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]

@@ -140,7 +140,7 @@ def _settings(platform: Platform) -> Iterator[Finding]:
 
 def _ports(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is not None:
-        yield Finding("ports", OK, "in use by this installation, which is running")
+        yield Finding("ports", OK, "in use by this running installation")
         return
     for required in required_ports(platform.settings):
         name = f"port {required.port}"
@@ -195,7 +195,7 @@ def _online_store(platform: Platform) -> Iterator[Finding]:
 def _shared_cache(platform: Platform) -> Iterator[Finding]:
     cache = platform.shared_cache()
     if cache is None:
-        yield Finding("shared cache", OK, "none: each replica has its own cache")
+        yield Finding("shared cache", OK, "not configured; each replica has its own cache")
         return
     cache.put([(b"doctor", b"v", SECOND)])
     if cache.get([b"doctor"]) != [b"v"]:
@@ -205,8 +205,8 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
         command = f"{auth_prefix}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
         yield Finding("shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}")
     elif _has_head_state(platform.settings.online.cache_redis_url) and cache.may_evict():
-        message = "the Ray head stores its state in this Redis, which evicts keys when full"
-        hint = "Set its maxmemory-policy to noeviction, and its maxmemory to what the cache needs."
+        message = "this Redis server stores the Ray head's state but evicts keys when full"
+        hint = "Set maxmemory-policy to noeviction, and set maxmemory high enough for the cache."
         yield Finding("shared cache", BROKEN, message, hint)
     else:
         yield Finding("shared cache", OK, "Redis accepts writes")

@@ -36,7 +36,7 @@ class LogAccess:
         return all(self._allows(each, at) for each in (subject, *self._parts.get(subject, ())))
 
     def allows_prediction(self, family: str, at: int) -> bool:
-        """Returns whether the caller may read a family's or chain's prediction logged at ``at``."""
+        """Returns whether the caller may read a model's prediction logged at timestamp ``at``."""
         chain = f"models/{family}"
         return self._allows(chain if chain in self._parts else f"ModelFamily/{family}", at)
 

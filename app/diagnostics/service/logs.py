@@ -91,7 +91,7 @@ def earlier_run_warnings(
     downtime = SloLedger(home.levels).coverage(clock.now()).downtime
     if not any(since < period.start < started_at * SECOND for period in downtime):
         return []
-    message = "the platform was started at this time, and earlier log lines are not included"
+    message = "platform started; earlier log lines are not included"
     return [_warning(started_at, message)]
 
 
@@ -147,7 +147,7 @@ def _prediction_entries(
 
 
 def read_log_lines(folder: Path, text: str, since: float) -> Iterator[LogLine]:
-    """Yields the JSON log lines in a folder that contain ``text``, from ``since`` (s) onward."""
+    """Yields a folder's JSON log lines that contain ``text``, starting at Unix time ``since``."""
     encoded = orjson.dumps(text)[1:-1]
     for path in folder.glob(_LOG_FILE_PATTERN):
         if path.stat().st_mtime < since:

@@ -66,7 +66,7 @@ def _finding_state(row: StatusRow) -> str:
 
 
 def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[str, str]:
-    """Maps each possible row subject to its project."""
+    """Maps each resource that a status row can refer to (its subject) to the owning project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
     families = projects_by_family(platform)

@@ -161,18 +161,21 @@ class _LedgerSnapshot:
             alerts={alert.resource: alert.text for alert in alerts if alert.ended is None},
         )
 
-    def period(self, model: str, length: int, created_at: int) -> Period:
-        """Returns a model's counts for the last ``length`` µs, ignoring pre-deployment downtime."""
+    def period(self, model: str, duration: int, created_at: int) -> Period:
+        """Returns a model's counts for the last ``duration`` µs.
+
+        Downtime before the model was deployed is ignored.
+        """
         counts, start = (
-            self._counts(length).get(model, _ZERO_COUNTS),
-            max(self._now - length, created_at),
+            self._counts(duration).get(model, _ZERO_COUNTS),
+            max(self._now - duration, created_at),
         )
-        estimated = self._coverage.estimates.get(length, {}).get(model, 0)
+        estimated = self._coverage.estimates.get(duration, {}).get(model, 0)
         if missed_requests := round(
             self._coverage.rates.get(model, 0) * self._ongoing.length(start)
         ):
             counts = replace(counts, failed=counts.failed + missed_requests)
-        downtime, unobserved = self._downtime_since(start), min(self._unobserved, length)
+        downtime, unobserved = self._downtime_since(start), min(self._unobserved, duration)
         return Period(counts, self._now - start, estimated + missed_requests, downtime, unobserved)
 
 

@@ -98,7 +98,7 @@ def status(platform: Platform) -> list[StatusRow]:
         else None
     )
     if not isinstance(snapshot, ClusterSnapshot):
-        reason = "the platform is not running: tondo up"
+        reason = "the platform is not running; start it: tondo up"
         deployment_rows = (
             replace(_deployment_row(each), running=DOWN, why=reason) for each in deployments
         )
@@ -296,9 +296,9 @@ def _format_worker_health(health: StreamWorkerHealth | None) -> str:
         return ""
     parts = [f"{health['backlog_events']:,} events behind"]
     if health["lag_seconds"]:
-        parts.append(f"online after {health['lag_seconds']:.1f} s")
+        parts.append(f"ingestion lag {health['lag_seconds']:.1f} s")
     if health["quarantined_events"]:
-        parts.append(f"{health['quarantined_events']:,} quarantined, see its dead letters")
+        parts.append(f"{health['quarantined_events']:,} quarantined (see dead letters)")
     if "topic" in health:
         parts += filter(None, [_format_message_counts(health), health["topic"]["alert"]])
     if health.get("is_starting"):
@@ -320,9 +320,9 @@ def _format_message_counts(health: StreamWorkerHealth) -> str:
     details = [f"{count:,} {name}" for name, count in counts.items() if count]
     details += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
     if health["rejected_after_copy"]:
-        details.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
+        details.append(f"{health['rejected_after_copy']:,} later rejected as dead letters")
     if health["duplicates"]:
-        details.append(f"{health['duplicates']:,} dropped for a duplicate event_id")
+        details.append(f"{health['duplicates']:,} dropped due to a duplicate event_id")
     return f"{text} ({', '.join(details)})" if details else text
 
 

@@ -18,7 +18,7 @@ class Match(IntEnum):
 
 
 class KeyMatcher:
-    """Searches bytes for a key's encodings (``forms``), ignoring ``longer`` keys."""
+    """Searches bytes for any encoding of a key, ignoring matches inside known longer keys."""
 
     def __init__(self, forms: Sequence[bytes], longer: Iterable[bytes] = ()) -> None:
         self._longer = set(longer)
@@ -28,7 +28,7 @@ class KeyMatcher:
         }
 
     def match(self, data: Any, *, is_value: bool = False) -> Match:
-        """Searches a file's bytes for the key, or a decoded value if ``is_value`` is true."""
+        """Searches ``data`` for the key. Set ``is_value`` for a decoded value, not a raw file."""
         result = Match.NONE
         for match in self._matches(data, is_value):
             result = max(result, match)

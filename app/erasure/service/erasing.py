@@ -40,8 +40,8 @@ def _erase(scope: Scope, report: ProgressCallback) -> ErasureResult:
     platform = scope.platform
     proofs: list[ErasureResult] = []
 
-    def clean(forget: Callable[[], None] | None = None) -> None:
-        proofs.append(job.clean(scope, report, forget))
+    def clean(restart_replicas: Callable[[], None] | None = None) -> None:
+        proofs.append(job.clean(scope, report, restart_replicas))
 
     if platform.cluster() is None:
         with up.lifecycle_lock(platform, "tondo features erase"):
@@ -57,7 +57,7 @@ def _erase(scope: Scope, report: ProgressCallback) -> ErasureResult:
     nothing_to_do = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
     proof: ErasureResult = {**proofs[0], "backups": backups}
     if leftovers := [
-        f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)
+        f"backup {row['backup']} was not fully erased" for row in backups if has_leftovers(row)
     ]:
         nothing_to_do = False
         if proof["complete"]:  # otherwise, the failure is already in the audit log

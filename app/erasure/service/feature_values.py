@@ -52,7 +52,7 @@ def input_key_features(lineage: Lineage, family: str, keys: Iterable[tuple[str, 
 
 
 def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
-    """Returns the source columns through which the key can reach other entities' online cells."""
+    """Returns the source columns that may put the key in other entities' online features."""
     stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
     return {*stored}.intersection(_source_key_columns(lineage, view.source)) - {*view.entity.keys}
 

@@ -38,7 +38,7 @@ _KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Projec
 
 @dataclass(frozen=True, slots=True)
 class OwnedVersion(Generic[T]):
-    """A definition or resource version and its project. Not current once replaced or deleted."""
+    """A current or past version of a definition or resource, with the project that owns it."""
 
     item: T
     project: str
@@ -54,7 +54,7 @@ class EntityId(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ViewUse:
-    """A project's use of a view, with the ``columns`` that supply the entity's keys."""
+    """A project's lookup of a feature view, with the ``columns`` used as entity keys."""
 
     view: FeatureView
     entity: EntityId
@@ -158,7 +158,7 @@ class Inventory:
         return frozenset(each.project for each in self.models.get(name, ()))
 
     def plan_projects(self, plan: ServicePlan) -> frozenset[str]:
-        """Returns the project that owns a plan's service or, failing that, its views."""
+        """Returns the projects that own a plan's service, falling back to its views' owners."""
         if services := self.services.get(plan.name):
             return frozenset({services[-1].project})
         views = (part.view for part in plan.views if self.views.get(part.view.name))

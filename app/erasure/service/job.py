@@ -47,10 +47,10 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 
 _OUT_OF_SCOPE = (
-    "external copies, such as backups, exports and ingested files: unknown to Tondo",
+    "external copies, such as backups, exports and ingested files: not tracked by Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
-    "models: their weights still reflect the erased rows; packages and runs hold rows of "
-    "features, without keys",
+    "models: their weights still reflect the erased rows; packages and runs contain feature "
+    "rows without entity keys",
     "features of other entities that include the erased events: unchanged until their views are "
     "materialized again",
 )
@@ -70,10 +70,10 @@ def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
     for column in key:
         if column not in entity.keys:
             hint = did_you_mean(column, entity.keys, "keys")
-            raise BadInput(f"entity {name!r} has no key {column!r}", hint)
+            raise BadInput(f"entity {name!r} has no key column {column!r}", hint)
     if missing := [column for column in entity.keys if column not in key]:
         hint = f"Add {' '.join(f'--key {column}=…' for column in missing)}."
-        raise BadInput(f"the key of {name!r} is missing {', '.join(missing)}", hint)
+        raise BadInput(f"the key for entity {name!r} is missing {', '.join(missing)}", hint)
     values = [
         parse_typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)
     ]
@@ -84,7 +84,7 @@ def erase(
     platform: Platform,
     library: Library,
     subject: Subject,
-    advance: ProgressCallback,
+    on_progress: ProgressCallback,
     *,
     across_projects: bool = False,
     include: Collection[str] = (),
@@ -99,7 +99,7 @@ def erase(
         scope = scope_of(platform, library, subject, include, exclude)
         scope.check(across_projects)
         begin(scope)
-        proof = clean(scope, advance)
+        proof = clean(scope, on_progress)
         finish(scope, proof)
     return proof
 
@@ -122,20 +122,20 @@ def finish(scope: Scope, proof: ErasureResult) -> None:
 
 
 def clean(
-    scope: Scope, advance: ProgressCallback, forget: Callable[[], None] | None = None
+    scope: Scope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None = None
 ) -> ErasureResult:
     """Cleans every location in a scope, then writes and returns the proof.
 
     The proof's ``complete`` is False if data could not be cleaned or may belong to another entity.
-    No other process may write during the call. If processes are still serving requests, ``forget``
-    must replace them to clear the entity from memory. After a failure, call this function again to
-    resume.
+    No other process may write during the call. If processes are still serving requests,
+    ``restart_replicas`` must restart them to clear the entity from memory. After a failure, call
+    this function again to resume.
     """
     previous, pending = _load_proofs(scope)
     entry = PLATFORM, pending["erasure"], "erase", scope.subject.entity.name
     with audit_attempt(scope.platform, *entry, is_sensitive=True) as attempt:
         header: ErasureHeader = pending
-        proof: ErasureProof = {**header, **_erase_and_verify(scope, advance, forget)}
+        proof: ErasureProof = {**header, **_erase_and_verify(scope, on_progress, restart_replicas)}
         nothing_to_do = not proof["rows"] and proof["complete"]
         if previous is not None and previous["state"] == "done" and nothing_to_do:
             return {**previous, "nothingToDo": True}
@@ -146,17 +146,19 @@ def clean(
 
 
 def _erase_and_verify(
-    scope: Scope, advance: ProgressCallback, forget: Callable[[], None] | None
+    scope: Scope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None
 ) -> ErasureFindings:
     """Cleans every location, verifies the result, and returns the findings for the proof."""
-    first_pass, initial_survey = _run_cleaning_pass(scope, advance)
-    if forget is not None:
-        forget()
-        first_pass += [result for result in _run_cleaning_pass(scope, advance)[0] if result.rows]
-    second_pass, survey = _run_cleaning_pass(scope, advance)
+    first_pass, initial_survey = _run_cleaning_pass(scope, on_progress)
+    if restart_replicas is not None:
+        restart_replicas()
+        first_pass += [
+            result for result in _run_cleaning_pass(scope, on_progress)[0] if result.rows
+        ]
+    second_pass, survey = _run_cleaning_pass(scope, on_progress)
     undecided = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
-    search_summary, leftovers = _search_home(scope, advance, uploaded_files)
+    search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     leftovers = [
         *(
@@ -164,7 +166,7 @@ def _erase_and_verify(
             "source, then erase again"
             for address, rows in external_rows(scope, undecided)
         ),
-        *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in second_pass if p.rows),
+        *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided)),
         *survey.unread,
         *places.joined_value_warnings(initial_survey),
@@ -209,7 +211,7 @@ def _serialize_result(result: LocationResult) -> ErasedPlace:
 
 
 def _run_cleaning_pass(
-    scope: Scope, advance: ProgressCallback
+    scope: Scope, on_progress: ProgressCallback
 ) -> tuple[list[LocationResult], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
@@ -231,10 +233,10 @@ def _run_cleaning_pass(
         ("lake tables", places.erase_from_tables),
         ("event logs", places.erase_from_event_logs),
     ]
-    advance("looking", 0, len(steps) + 1)
+    on_progress("looking", 0, len(steps) + 1)
     survey, results = survey_scope(scope), list[LocationResult]()
     for number, (title, step) in enumerate(steps, 1):
-        advance(title, number, len(steps) + 1)
+        on_progress(title, number, len(steps) + 1)
         results += step(survey)
     return results, survey
 
@@ -254,20 +256,22 @@ def _undecided_message(location: str) -> str:
 
 
 def _search_home(
-    scope: Scope, advance: ProgressCallback, reported_paths: Collection[Path]
+    scope: Scope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
-    """Searches the home for the key, and returns a summary and any unreported leftovers."""
+    """Searches the home for the key. Returns a summary and messages for any new matches."""
     needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
         reason = (
-            f"the key has no string of {MIN_NEEDLE_BYTES} bytes or more, so it could "
-            "match by chance"
+            f"the key must include a string of at least {MIN_NEEDLE_BYTES} bytes "
+            "to avoid false matches"
         )
         return {"done": False, "why": reason}, []
     root, excluded = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
-    result = search(root, needles, partial(advance, "search"), excluded)
+    result = search(root, needles, partial(on_progress, "search"), excluded)
     if (result.found or result.unsure) and (longer := longer_keys(scope)):
-        result = search(root, replace(needles, longer=longer), partial(advance, "search"), excluded)
+        result = search(
+            root, replace(needles, longer=longer), partial(on_progress, "search"), excluded
+        )
     uploads = scope.platform.home.work.relative_to(root)
     leftovers = [
         f"{name}: still contains the "
@@ -275,7 +279,7 @@ def _search_home(
         for name in result.found
     ]
     leftovers += [
-        f"{name}: contains the key inside a longer string, which may or may not be "
+        f"{name}: contains the key inside a longer string that might be "
         "a different key; check the file, then remove the file or the string"
         for name in result.unsure
     ]
@@ -290,7 +294,7 @@ def _search_home(
 
 
 def _load_proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
-    """Returns the key's latest proof, if any, and the proof to work on (resumed or new)."""
+    """Returns the key's latest proof, if any, and a new or resumed in-progress proof."""
     folder = scope.platform.home.erasures
     hashed_key = key_hash(folder, scope.subject)
     previous = latest_proof(folder, hashed_key)

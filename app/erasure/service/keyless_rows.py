@@ -53,7 +53,7 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
 
 
 def _cast(rows: pa.Table, schema: pa.Schema) -> pa.Table:
-    """Casts rows to ``schema``, dropping any that fail, since those cannot have been copied."""
+    """Casts rows to ``schema``. Rows that cannot be cast were never copied, and are dropped."""
     cast_rows = [schema.empty_table()]
     for index in range(rows.num_rows):
         with suppress(pa.ArrowInvalid):

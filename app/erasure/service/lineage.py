@@ -85,7 +85,7 @@ class Lineage:
         self._classify_tables()
 
     def table(self, name: str) -> KeyVerdict:
-        """Returns a table's verdict. Dead letters use the verdict of their source table."""
+        """Classifies a table's key columns. Dead-letter tables follow their source table."""
         name = name.removesuffix(DEAD_LETTERS)
         return self._tables.get(name) or self.decide(name, (), frozenset())
 
@@ -140,7 +140,7 @@ class Lineage:
         types: Mapping[str, DType] | None = None,
         copied: KeyOwnership | None = None,
     ) -> KeyVerdict:
-        """Returns the verdict for a location owned by ``projects`` and read by ``uses``.
+        """Classifies the key columns in a location owned by ``projects`` and read by ``uses``.
 
         ``copied`` classifies the columns that the location copied from tables.
         """
@@ -154,7 +154,7 @@ class Lineage:
         projects: frozenset[str],
         copied: KeyOwnership | None = None,
     ) -> KeyVerdict:
-        """Returns the verdict for a compiled plan's output, treating all ``uses`` as current."""
+        """Classifies the key columns in a plan's output, treating all ``uses`` as current."""
         current = [replace(use, is_current=True) for use in uses]
         return self.decide(location, current, projects, copied=copied)
 
@@ -200,7 +200,10 @@ class Lineage:
         )
 
     def _may_be_shared(self, dtype: DType) -> bool:
-        """Checks whether a match in a column of this type may also involve other entities."""
+        """Checks whether a value of this type can match several entities' keys.
+
+        This applies to collections, and to floats that cannot represent the key exactly.
+        """
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
     def _find_linked_entities(self, readers: Sequence[Sequence[ViewUse]]) -> None:
@@ -269,7 +272,7 @@ class Lineage:
         return self._build_verdict(table, projects | self._projects_of(batch), ownership)
 
     def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
-        """Classifies a batch table's columns. They are undecided where its origins disagree."""
+        """Classifies a batch table's key columns, as undecided if its input tables disagree."""
         by_origin = []
         for origin in batch.origins:
             uses = self.inventory.model_uses(origin.family)
@@ -344,7 +347,10 @@ class Lineage:
         return self._claims_columns(use.entity, use.columns, columns) or columns in foreign
 
     def _claims_columns(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
-        """Checks whether another entity claims ``columns``, other than as a key component."""
+        """Checks whether ``columns`` belong to another entity with the given ``keys``.
+
+        An entity that is only a component of this entity's composite key does not count.
+        """
         if not set(keys) < set(columns):
             return set(keys) == set(columns)
         return entity.project != self.project or entity not in self._parts.get(keys, {entity})
@@ -370,7 +376,7 @@ class Lineage:
                 yield use.view.entity
 
     def _view_verdict(self, view: FeatureView) -> KeyVerdict:
-        """Returns the current verdict for a view's table, restricted to the view's keys."""
+        """Returns the classification of a view's key columns in its source table."""
         verdict, keys = self._tables.get(view.source.table, KeyVerdict()), set(view.entity.keys)
         return KeyVerdict(
             erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),
@@ -385,7 +391,7 @@ def _map_keys(keys: Columns, use: ViewUse) -> Columns:
 
 
 def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
-    """Yields the names that an origin's ``columns`` have in the copy."""
+    """Yields the column names under which a source table's ``columns`` were copied."""
     copied = origin.columns.items()
     return product(*([name for name, source in copied if source == each] for each in columns))
 

@@ -27,7 +27,7 @@ def notify_projects(scope: Scope, erasure: str) -> None:
         alert = Alert(
             f"Project/{project}",
             "erasure",
-            f"{actor} started {description}, which includes its data in this project",
+            f"{actor} started {description}; data in this project is affected",
             f"Run: tondo describe Project/{project}",
             version=zlib.crc32(erasure.encode()),  # alerts are deduplicated by version
         )

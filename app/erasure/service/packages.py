@@ -28,12 +28,12 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
                     package = load_version_package(platform.artifacts(), gallery, name)
                     if package is not None and _has_key(scope, family, package):
                         yield (
-                            f"the package of {version.name} contains the key as a feature value: "
+                            f"model package {version.name} contains the key as a feature value: "
                             "train a new version, delete this package (see tondo models prune "
                             "--help), then erase again"
                         )
                 except DamagedData as error:
-                    yield f"the package of {version.name} was not searched: {error.what}"
+                    yield f"model package {version.name} was not searched: {error.what}"
 
 
 def _has_key(scope: Scope, family: str, package: Package) -> bool:

@@ -136,8 +136,8 @@ def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
         yield from _erase_cells(survey, "outage snapshot", store, store.views())
     else:
         shutil.rmtree(folder)
-        how = "removed; the next one is taken within a day"
-        yield LocationResult("outage snapshot", "of feature views", how, 1, 0)
+        description = "removed; a new snapshot will be taken within a day"
+        yield LocationResult("outage snapshot", "of feature views", description, 1, 0)
     survey.platform.upload_outage_snapshots()
 
 
@@ -171,7 +171,7 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
         return survey.keys(space.partition("/")[0])
 
     def joined_ids(space: str) -> frozenset[bytes]:
-        """Returns the IDs from this space's streams; IDs are unique only within a stream."""
+        """Returns the event IDs for a key space's streams. IDs are unique only per stream."""
         views = survey.scope.inventory.view_versions(space.partition("/")[0])
         streams = {view.item.source.stream for view in views}
         events = (each for each in survey.events if not views or each.source.stream in streams)
@@ -186,22 +186,22 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
             cells, copies = erase_from_checkpoint(
                 events, partition, path, snapshots, keys, ids, cache(joined_ids)
             )
-            how = "rewritten without the entity's state and ids"
-            yield LocationResult("checkpoint", name, how, 1, cells, projects=owners)
-            how = "rewritten like the checkpoint"
-            yield LocationResult("snapshots", name, how, 1, copies, projects=owners)
+            description = "rewritten without the entity's state and event IDs"
+            yield LocationResult("checkpoint", name, description, 1, cells, projects=owners)
+            description = "rewritten without the entity's data"
+            yield LocationResult("snapshots", name, description, 1, copies, projects=owners)
 
 
 def erase_from_event_logs(survey: Survey) -> Iterator[LocationResult]:
-    """Blanks the entity's events in the event logs, preserving offsets. Must run last."""
+    """Overwrites the entity's events in the event logs, preserving offsets. Must run last."""
     for events in survey.events:
         stream, partitions = str(events.source.stream), events.source.partitions
         log: Any = survey.platform.event_log(stream, partitions)
         with closing(log):
             rows = log.erase(events.offsets)
         owners = _owners(survey.scope.lineage.table(events.source.table))
-        how = "events blanked, offsets kept" if rows else _NOTHING_REMOVED
-        yield LocationResult("event log", stream, how, partitions, rows, projects=owners)
+        description = "events blanked, offsets preserved" if rows else _NOTHING_REMOVED
+        yield LocationResult("event log", stream, description, partitions, rows, projects=owners)
 
 
 def describe_retained_data(scope: Scope) -> list[str]:
@@ -210,7 +210,7 @@ def describe_retained_data(scope: Scope) -> list[str]:
     messages = list(platform.online().remains())
     settings = platform.settings
     if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
-        status = "unused, and removed when a worker starts there"
+        status = "no longer used; removed the next time a worker starts on that node"
         messages.append(f"checkpoints in {folder} on other nodes: {status}")
     if any(platform.home.work.glob("*/*/*")):
         messages.append(f"uploads and results in {platform.home.work}: removed after one day")
@@ -241,7 +241,7 @@ def joined_value_warnings(survey: Survey) -> Iterator[str]:
             if joined and _has_changed(view.source, survey):
                 yield (
                     f"online view {view.name} may contain the key in column {min(joined)}: "
-                    "materialize it twice, which replaces both stored versions, then erase again"
+                    "materialize the view twice to replace both stored versions, then erase again"
                 )
 
 
@@ -262,9 +262,9 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
         subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE))
         if subject.columns or is_stale:
             erased = erase_from_training_set(path, subject, is_stale)
-            how = "marked as erased" if is_stale else _NOTHING_REMOVED
-            how = "rewritten, marked as erased" if erased.files else how
-            yield _to_result("training set", path.name, how, erased, verdict)
+            description = "marked as erased" if is_stale else _NOTHING_REMOVED
+            description = "rewritten, marked as erased" if erased.files else description
+            yield _to_result("training set", path.name, description, erased, verdict)
 
 
 def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
@@ -284,8 +284,8 @@ def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
         total = EraseResult(
             *(sum(getattr(file, n) for file in files) for n in EraseResult.__slots__)
         )
-        how = "rewritten where rows have the key's columns" if total.files else _NOTHING_REMOVED
-        yield _to_result("training runs", "data", how, total, KeyVerdict(projects))
+        description = "rewritten without the matching rows" if total.files else _NOTHING_REMOVED
+        yield _to_result("training runs", "data", description, total, KeyVerdict(projects))
 
 
 def remove_step_outputs(survey: Survey) -> Iterator[LocationResult]:
@@ -294,8 +294,8 @@ def remove_step_outputs(survey: Survey) -> Iterator[LocationResult]:
     for folder in folders:
         shutil.rmtree(folder)
     if folders:
-        how = "removed; the next run recreates them"
-        yield LocationResult("training steps", "cached outputs", how, len(folders), 0)
+        description = "removed; will be recreated by the next run"
+        yield LocationResult("training steps", "cached outputs", description, len(folders), 0)
 
 
 def remove_statistics(survey: Survey) -> Iterator[LocationResult]:
@@ -308,7 +308,7 @@ def remove_statistics(survey: Survey) -> Iterator[LocationResult]:
         path.unlink()
     if files:
         yield LocationResult(
-            "statistics", "of feature views", "removed; compute them again", len(files), 0
+            "statistics", "of feature views", "removed; must be recomputed", len(files), 0
         )
 
 
@@ -317,12 +317,12 @@ def _erase_cells(
 ) -> Iterator[LocationResult]:
     for view in views:
         verdict, keys = survey.scope.view(view), survey.keys(view)
-        holders = survey.referencing_keys(view)
-        if holders or (verdict.erased and keys):
+        referencing_keys = survey.referencing_keys(view)
+        if referencing_keys or (verdict.erased and keys):
             removed = store.erase(view, keys)
-            how = "cells removed from every version" if removed else _NOTHING_REMOVED
-            how = _OTHER_CELLS_REMOVED if holders else how
-            yield LocationResult(kind, view, how, 1, removed, projects=_owners(verdict))
+            description = "cells removed from every version" if removed else _NOTHING_REMOVED
+            description = _OTHER_CELLS_REMOVED if referencing_keys else description
+            yield LocationResult(kind, view, description, 1, removed, projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
             if any(each.tail is not None or any(each.heads) for each in cells):
@@ -344,19 +344,19 @@ def _erase_from_table(
     lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: KeyVerdict
 ) -> LocationResult:
     erased = lake.erase(name, columns, matches)
-    how = (
+    description = (
         "rewritten in every snapshot, old files removed"
         if erased.rows or erased.files
         else _NOTHING_REMOVED
     )
-    return _to_result("lake table", name, how, erased, verdict)
+    return _to_result("lake table", name, description, erased, verdict)
 
 
 def _to_result(
-    kind: str, name: str, how: str, erased: EraseResult, verdict: KeyVerdict
+    kind: str, name: str, description: str, erased: EraseResult, verdict: KeyVerdict
 ) -> LocationResult:
     return LocationResult(
-        kind, name, how, erased.looked, erased.rows, erased.bytes, _owners(verdict)
+        kind, name, description, erased.looked, erased.rows, erased.bytes, _owners(verdict)
     )
 
 

@@ -44,21 +44,23 @@ def write_proof(folder: Path, proof: ErasureRecord) -> Path:
     return path
 
 
-def redact_proof(proof: ErasureRecord, may_see: Callable[[str], bool]) -> ErasureRecord:
+def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> ErasureRecord:
     """Returns a copy of a proof without details of projects the caller cannot access."""
     proof = proof.copy()
-    proof["projects"] = list(filter(may_see, proof.get("projects", ())))
+    proof["projects"] = list(filter(can_view, proof.get("projects", ())))
     if "places" not in proof:
         return proof
     # Earlier releases did not record which projects own a location.
-    places = [p for p in proof["places"] if "projects" in p and all(map(may_see, p["projects"]))]
-    left = [f"{len(proof['left'])} findings; ask an operator for the details"]
+    locations = [
+        p for p in proof["places"] if "projects" in p and all(map(can_view, p["projects"]))
+    ]
+    leftovers = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)
     return {
         **proof,
-        "places": places,
-        "rows": sum(place["rows"] for place in places),
-        "left": left if proof["left"] else [],
+        "places": locations,
+        "rows": sum(location["rows"] for location in locations),
+        "left": leftovers if proof["left"] else [],
         "undecided": [],
         "related": [],
         "remains": [],

@@ -110,7 +110,7 @@ class Scope:
         The rejection is recorded in the audit log.
         """
         if self.crosses_projects and not across_projects:
-            message = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
+            message = f"erasing this {self.subject.entity.name} affects data in {self.named()}"
             error = Conflict(f"{message}. Nothing was erased", hint)
             record_attempt(self.platform, self.subject.entity.name, REFUSED, message)
             mark_recorded(error)
@@ -160,7 +160,7 @@ class Scope:
         return not verdict.erased and (in_other_project or bool(verdict.foreign))
 
     def streams(self) -> Iterator[tuple[Source, KeyVerdict]]:
-        """Yields each stream source and its verdict.
+        """Yields each stream source and its key column classification.
 
         If an event log is no longer in use, the last source that used it is included.
         """
@@ -178,7 +178,7 @@ class Scope:
         return any(each.is_current and each.item.stream == source.stream for each in versions)
 
     def log(self, table: str) -> KeyVerdict:
-        """Returns the verdict for a whole prediction log. Use ``prediction`` for a row."""
+        """Classifies a prediction log's key columns. For a single row, use ``prediction``."""
         models = self._models_of(table)
         uses = [use for model in models for use in self.inventory.model_uses(model)]
         projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
@@ -194,7 +194,7 @@ class Scope:
         return [name for name in tables if name.startswith(LOG_PREFIX) and self.searches_log(name)]
 
     def prediction(self, table: str, family: str, version: int, service: str) -> KeyVerdict:
-        """Returns the verdict for a model version's predictions, based on its packaged plan."""
+        """Classifies the key columns in a model version's predictions, using its stored plan."""
         key = (table, family, version)
         if key not in self._predictions:
             inventory, lineage = self.inventory, self.lineage
@@ -210,7 +210,7 @@ class Scope:
         return self._predictions[key]
 
     def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
-        """Yields the folder, service plan and verdict of each training set."""
+        """Yields each training set's folder, service plan and key column classification."""
         for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
             folder = record.parent
             try:
@@ -223,14 +223,14 @@ class Scope:
             yield folder, plan, verdict
 
     def runs(self) -> Iterator[tuple[Path, KeyVerdict]]:
-        """Yields the folder and verdict of each training run."""
+        """Yields each training run's folder and key column classification."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
             uses, copied = self.inventory.model_uses(family), self.copies.trace_run(folder).answers
             yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
 
     def model(self, family: str) -> KeyVerdict:
-        """Returns the verdict for a model family's training data, across all versions."""
+        """Classifies the key columns in a model family's training data, across all versions."""
         uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
         return self.lineage.decide(
             family, uses, projects, copied=self._copied_by_family.get(family)
@@ -246,7 +246,7 @@ class Scope:
             )
 
     def view(self, view_id: str) -> KeyVerdict:
-        """Returns the verdict for the online view identified by ``name@fingerprint``."""
+        """Classifies the key columns of the online view identified by ``name@fingerprint``."""
         versions = self.inventory.view_versions(view_id)
         if not versions:
             return self.lineage.decide(view_id, (), frozenset())
@@ -318,7 +318,8 @@ def scope_of(
         return scope
     if conflicts := sorted({*include} & {*exclude}):
         raise BadInput(
-            f"{conflicts[0]} is both included and excluded", "Either include it or exclude it."
+            f"location {conflicts[0]} cannot be both included and excluded",
+            "Either include it or exclude it.",
         )
     choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
     undecided = _undecided_locations(scope)
@@ -326,7 +327,7 @@ def scope_of(
         hint = (
             did_you_mean(name, undecided, "undecided locations") if undecided else "Omit this name."
         )
-        raise BadInput(f"{name!r} is not an undecided location", hint)
+        raise BadInput(f"location {name!r} is not listed as undecided", hint)
     return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))
 
 

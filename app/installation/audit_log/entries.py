@@ -38,7 +38,7 @@ class AuditChange:
     """An audit log entry: the actor, action, target, time (UTC µs) and outcome.
 
     ``kind`` is empty for a model. ``count`` is the number of identical attempts that the entry
-    represents. The defaults apply to lines in format 1.
+    represents. Field defaults allow reading entries written in format version 1.
     """
 
     at: int

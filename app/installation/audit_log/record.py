@@ -57,7 +57,7 @@ _log = logging.getLogger("tondo.record")
 
 @dataclass(slots=True)
 class AuditAttempt:
-    """The outcome to record if an audited block does not raise. The block may modify it.
+    """A mutable outcome that is recorded when an audited block exits without an exception.
 
     ``result`` is appended to the entry's details, for information that is only known afterward.
     """
@@ -163,7 +163,9 @@ def record_failure(
             log.append_limited([(change.sanitize(), "")])
         mark_recorded(error)
     except OSError as problem:
-        _log.warning("%s %s is not in the audit log: %s", action, change.sanitize().name, problem)
+        _log.warning(
+            "cannot write %s %s to the audit log: %s", action, change.sanitize().name, problem
+        )
 
 
 def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
@@ -210,7 +212,7 @@ def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
 
 
 def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChange]]:
-    """Yields the end offset, hash and entry for each line after a byte offset."""
+    """Yields (end offset, hash, entry) for each audit log line after a byte offset."""
     with suppress(FileNotFoundError), home.changes.open("rb") as file:
         file.seek(position)
         for line in file:
@@ -313,7 +315,9 @@ def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: Aud
                 log.append([change])
             path.unlink(missing_ok=True)
     except OSError as error:
-        _log.warning("%s %s is not in the audit log yet: %s", change.action, change.name, error)
+        _log.warning(
+            "cannot write %s %s to the audit log yet: %s", change.action, change.name, error
+        )
         with suppress(OSError):
             _write_state(descriptor, change)  # the next writer will append it
 

@@ -37,7 +37,7 @@ def outcome(cluster: Cluster, job: str) -> JobOutcome | None:
     failure = ray_jobs.failure(cluster, job)
     if not failure:
         return None if failure is None else JobOutcome()
-    what = f"request for job {job} failed at the Ray dashboard {cluster.dashboard}"
+    what = f"request to the Ray dashboard at {cluster.dashboard} failed for job {job}"
     try:
         status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job}")
     except OSError as error:

@@ -52,7 +52,7 @@ def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
     except (OSError, RuntimeError) as error:
         if "status code 404" in str(error):  # Ray's errors have the status only in their text
             raise NotFound(f"{subject} not found in Ray", "Run: tondo status") from error
-        what = f"request for {subject} failed at the Ray dashboard {cluster.dashboard}: {error}"
+        what = f"request to the Ray dashboard at {cluster.dashboard} failed for {subject}: {error}"
         raise Unavailable(what, "Run: tondo status") from error
 
 
@@ -97,13 +97,13 @@ def submit(
     return job_id
 
 
-def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
-    """Waits for a job to finish, calling ``tick`` after each poll.
+def follow(cluster: Cluster, job: str, on_poll: Callable[[], None]) -> None:
+    """Waits for a job to finish, calling ``on_poll`` after each poll.
 
     If the job fails, raises AppError with the error from its log.
     """
     for _ in _poll(cluster, job):
-        tick()  # called outside _poll so that its errors are not reported as dashboard errors
+        on_poll()  # called outside _poll so that its errors are not reported as dashboard errors
 
 
 def _poll(cluster: Cluster, job: str) -> Iterator[None]:

@@ -100,7 +100,7 @@ def current_submitter() -> Submitter | None:
 
 
 def current_job() -> str:
-    """Returns the id of the Ray job behind this process or API call, or "" if there is none."""
+    """Returns the ID of the Ray job running this process or making this API call, or ""."""
     who = caller.get()
     if isinstance(who, Delegate):
         return who.job
@@ -180,7 +180,7 @@ def job_token() -> str:
     try:
         secret = job_secret_file(home).read_bytes()
     except FileNotFoundError:
-        what = "this node doesn't have the platform's files, so the job cannot authenticate here"
+        what = "cannot authenticate the job: the platform's files are not available on this node"
         raise Unavailable(what, "Call tondo.open() in the task first, or use the driver.") from None
     return f"{TOKEN_PREFIX}{signed_value}.{_sign(secret, _PROOF, signed_value)}"
 
@@ -194,7 +194,7 @@ def verify_token(home: Home, token: str) -> Submitter:
         expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
         if hmac.compare_digest(f"{seal}.{proof}".encode(), expected.encode()):
             return _decode_submitter(payload)
-    hint = f"Submit the job again, and don't change {SUBMITTER_VARIABLE} in it."
+    hint = f"Resubmit the job without overriding {SUBMITTER_VARIABLE}."
     raise Unauthorized("the job's credentials are not valid", hint)
 
 

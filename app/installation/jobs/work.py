@@ -58,54 +58,60 @@ class OperationStore:
 
     folder: Path
 
-    def receive(self, by: str, name: str, first: bytes) -> str:
-        """Starts a file upload with its first chunk; returns its id. Raises Unavailable."""
+    def receive(self, owner: str, name: str, first_chunk: bytes) -> str:
+        """Starts a file upload with its first chunk and returns the upload ID.
+
+        Raises Unavailable if the disk is almost full.
+        """
         self.remove_expired()
-        self._check_free_space(len(first))
-        id, directory = self._create_entry(by)
-        entry_file_path(directory, name).write_bytes(first)
+        self._check_free_space(len(first_chunk))
+        id, directory = self._create_entry(owner)
+        entry_file_path(directory, name).write_bytes(first_chunk)
         return id
 
-    def start_folder_upload(self, by: str, root: str) -> str:
-        """Starts a folder upload and returns its id. Raises BadInput.
+    def start_folder_upload(self, owner: str, root: str) -> str:
+        """Starts a folder upload and returns its ID. Raises BadInput if ``root`` is invalid.
 
         The id refers to the folder or file at the relative path ``root``.
         """
         _check_path(root)
         self.remove_expired()
-        id, directory = self._create_entry(by)
+        id, directory = self._create_entry(owner)
         (directory / _ROOT).write_text(root)
         return id
 
-    def extend(self, by: str, id: str, at: int, part: bytes) -> int:
-        """Appends a chunk to an upload at offset ``at``, and returns the new size.
+    def extend(self, owner: str, id: str, offset: int, chunk: bytes) -> int:
+        """Appends a chunk to an upload at offset ``offset``, and returns the new size.
 
-        Raises Conflict if ``at`` is not the current size, TooLarge if the file exceeds the limit,
-        and Unavailable if the disk is full.
+        Raises Conflict if ``offset`` is not the current size, TooLarge if the file exceeds the
+        limit, and Unavailable if the disk is full.
         """
-        return self._append(self.file(by, id), at, part)
+        return self._append(self.file(owner, id), offset, chunk)
 
-    def extend_folder(self, by: str, id: str, path: str, at: int, part: bytes) -> int:
+    def extend_folder(self, owner: str, id: str, path: str, offset: int, chunk: bytes) -> int:
         """Appends a chunk to one file of a folder upload, and returns the file's new size.
 
         Raises BadInput if ``path`` is invalid, in addition to the errors that ``extend`` raises.
         """
-        directory = self._owned_directory(by, id)
+        directory = self._owned_directory(owner, id)
         if not (directory / _ROOT).exists():
-            raise NotFound(f"{id} is not a folder", "Create one with POST /folders.")
+            raise NotFound(f"upload {id} is not a folder", "Create one with POST /folders.")
         _check_path(path)
         if not Path(path).is_relative_to(root := (directory / _ROOT).read_text()):
-            raise BadInput(f"{path} is not in {root}", f"Start the path with {root}.")
+            raise BadInput(f"path {path} is outside folder {root}", f"Start the path with {root}.")
         file = directory / _FOLDER / path
         if file.is_dir() or any(parent.is_file() for parent in file.parents):
-            raise BadInput(f"{path} conflicts with another file or folder", "Rename one of them.")
-        return self._append(file, at, part)
+            raise BadInput(
+                f"path {path} conflicts with an existing file or folder", "Rename one of them."
+            )
+        return self._append(file, offset, chunk)
 
     def _append(self, file: Path, offset: int, chunk: bytes) -> int:
         size = file.stat().st_size if file.exists() else 0
         if size != offset:
             raise Conflict(
-                f"the file has {size:,} bytes, not {offset:,}", f"Resume at byte {size}."
+                f"invalid upload offset: expected {size:,}, got {offset:,}",
+                f"Resume at byte {size}.",
             )
         if size + len(chunk) > MAX_FILE_BYTES:
             hint = f"The maximum file size is {MAX_FILE_BYTES:,} bytes."
@@ -116,11 +122,11 @@ class OperationStore:
             output.write(chunk)
         return size + len(chunk)
 
-    def file(self, by: str, id: str) -> Path:
+    def file(self, owner: str, id: str) -> Path:
         """Returns the path of an uploaded file or an operation's output. Raises NotFound."""
-        file = next(self._owned_directory(by, id).glob(f"{_FILE}/*"), None)
+        file = next(self._owned_directory(owner, id).glob(f"{_FILE}/*"), None)
         if file is None:
-            raise NotFound(f"{id} has no file", "Only successful operations produce a file.")
+            raise NotFound(f"no file found for {id}", "Only successful operations produce a file.")
         return file
 
     def rows(self, by: str, id: str) -> Path:
@@ -129,10 +135,10 @@ class OperationStore:
         if not (directory / _ROOT).exists():
             return self.file(by, id)
         if not (path := directory / _FOLDER / (directory / _ROOT).read_text()).exists():
-            raise NotFound(f"the folder {id} is empty", "Upload its files first.")
+            raise NotFound(f"uploaded folder {id} is empty", "Upload its files first.")
         return path
 
-    def begin(self, by: str, home: Path, request: Mapping[str, Any]) -> str:
+    def begin(self, owner: str, home: Path, request: Mapping[str, Any]) -> str:
         """Starts a worker process for a request and returns the operation's id.
 
         Raises Unavailable if the concurrency limit has been reached.
@@ -141,10 +147,13 @@ class OperationStore:
         running = [
             (entry / _OWNER).read_text() for entry in self._folders() if self._is_running(entry)
         ]
-        if len(running) >= _MOST or running.count(by) >= _MAX_PER_CALLER:
-            what = f"{running.count(by)} of your operations and {len(running)} in total are running"
-            raise Unavailable(what, "Try again when one of them has finished.")
-        id, directory = self._create_entry(by)
+        if len(running) >= _MOST or running.count(owner) >= _MAX_PER_CALLER:
+            what = (
+                f"too many concurrent operations: {running.count(owner)} started by you, "
+                f"{len(running)} in total"
+            )
+            raise Unavailable(what, "Try again after an operation finishes.")
+        id, directory = self._create_entry(owner)
         write_json_atomically(directory / REQUEST, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
         command = ["nice", "-n", "10", sys.executable, "-m", _WORKER_MODULE, str(directory)]
@@ -162,9 +171,9 @@ class OperationStore:
             (directory / _PROCESS).write_text(f"{int(pid)} {started_at}")
         return id
 
-    def result(self, by: str, id: str) -> Any:
+    def result(self, owner: str, id: str) -> Any:
         """Returns an operation's result, or None if it is running. Re-raises any failure."""
-        directory = self._owned_directory(by, id)
+        directory = self._owned_directory(owner, id)
         if self._is_running(directory):
             return None
         if error := read_error(directory):
@@ -175,13 +184,13 @@ class OperationStore:
             hint = "Retry the operation. If it ran out of memory, send fewer rows per request."
             raise AppError("the operation was killed, or its machine went down", hint) from None
 
-    def progress(self, by: str, id: str) -> tuple[str, int, int] | None:
+    def progress(self, owner: str, id: str) -> tuple[str, int, int] | None:
         """Returns an operation's progress as (step, done, total), or None."""
-        return latest_progress(self._owned_directory(by, id))
+        return latest_progress(self._owned_directory(owner, id))
 
-    def cancel(self, by: str, id: str) -> bool:
+    def cancel(self, owner: str, id: str) -> bool:
         """Cancels an operation, and returns whether it was still running."""
-        directory = self._owned_directory(by, id)
+        directory = self._owned_directory(owner, id)
         if (process := self._process(directory)) is None:
             return False
         (directory / _CANCELLED).touch()
@@ -212,7 +221,10 @@ class OperationStore:
             or not directory.is_dir()
             or (directory / _OWNER).read_text() != owner
         ):
-            raise NotFound(f"upload or operation {id} not found", "Both expire after one day.")
+            raise NotFound(
+                f"upload or operation {id} not found",
+                "Uploads and operations expire after one day.",
+            )
         return directory
 
     def _folders(self) -> Iterator[Path]:
@@ -241,7 +253,7 @@ class OperationStore:
 
 
 def entry_file_path(folder: Path, name: str) -> Path:
-    """Returns the path for an entry's file, with its name sanitized."""
+    """Returns a sanitized path for an uploaded file or an operation's output file."""
     directory = folder / _FILE
     directory.mkdir(exist_ok=True)
     return directory / (_UNSAFE_CHARACTERS.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
@@ -251,7 +263,9 @@ def _check_path(path: str) -> None:
     """Raises BadInput if a relative path escapes its folder or exceeds the length limits."""
     names = path.encode().split(b"/")
     if "\0" in path or any(name in (b"", b".", b"..") for name in names):
-        raise BadInput(f"{path!r} is not a plain relative path", "Use a path like day=1/rows.csv.")
+        raise BadInput(
+            f"path {path!r} must be relative and normalized", "Use a path like day=1/rows.csv."
+        )
     if len(path.encode()) > _MAX_PATH_BYTES or max(map(len, names)) > _MAX_NAME_BYTES:
         hint = (
             f"Names are limited to {_MAX_NAME_BYTES} bytes and paths to {_MAX_PATH_BYTES:,} bytes."

@@ -129,7 +129,7 @@ class ExperimentReconciler:
         if state.phase == STOPPED:
             return state
         if spec.stop is not None and now >= spec.stop:
-            return mark_stopped(state, "its end time has passed", now)
+            return mark_stopped(state, "the scheduled end time has passed", now)
         try:
             deployment = self._find_deployment(spec.model)
             if state.phase == RUNNING:
@@ -160,7 +160,9 @@ class ExperimentReconciler:
             verdict = self.judge(deployment.stored, version)
             if verdict.refused:
                 phase = WAITING if verdict.again else REFUSED
-                reason = f"version {version.version} of {arm.name} was refused: {verdict.refused}"
+                reason = (
+                    f"version {version.version} of arm {arm.name} was refused: {verdict.refused}"
+                )
                 return replace(state, phase=phase, ended=now, message=reason, hint=verdict.hint)
         running = replace(state, phase=RUNNING, began=now, ended=0, hint="", adapted=())
         return replace(running, message=_status_message(spec, running, deployment))
@@ -199,18 +201,19 @@ def _parse_experiment(stored: StoredResource) -> _StoredExperiment:
 def _superseded_reason(
     spec: ExperimentSpec, state: ExperimentState, deployment: _ActiveDeployment
 ) -> str:
-    """Returns a reason to stop if the deployment has moved to another version, else ""."""
+    """Returns the experiment's stop reason if the deployed version has changed, otherwise ""."""
     for arm, version in zip(spec.arms, state.versions, strict=True):
         if arm.version is None and version != deployment.serving and not spec.shadow:
             address = deployment.stored.resource.address
             return (
-                f"{address} serves version {deployment.serving.version} now, not {version.version}"
+                f"{address} now serves version {deployment.serving.version} "
+                f"instead of version {version.version}"
             )
     return ""
 
 
 def _arm_tallies(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
-    """Returns an experiment's per-arm tallies, merged across replicas."""
+    """Returns an experiment's request statistics per arm, merged across replicas."""
     run = experiment_run_id(experiment.name, experiment.course)
     reports = [
         slot.evidence for replica in replicas if (slot := replica.get(experiment.spec.model))
@@ -228,14 +231,17 @@ def _allocate_offset(
     for other in running:
         if other.spec.model == spec.model:
             hint = "Wait for the running experiment to stop, or add these arms to it."
-            raise Conflict(f"Experiment/{other.name} is running on {spec.model}", hint)
+            raise Conflict(
+                f"Experiment/{other.name} is already running on model {spec.model}", hint
+            )
     same_layer = [other for other in running if other.layer == experiment.layer]
     used_ranges = [(o.course.place, o.course.place + reserved_fraction(o.spec)) for o in same_layer]
     offset = find_free_offset(reserved_fraction(spec), used_ranges)
     if offset is None:
         names = ", ".join(other.name for other in same_layer)
-        hint = "Wait for one of those experiments to stop, or reduce the arms' shares."
-        raise Conflict(f"layer {experiment.layer} has too little traffic left after {names}", hint)
+        hint = "Wait for one of those experiments to stop, or give the arms less traffic."
+        what = f"not enough unallocated traffic in layer {experiment.layer} (in use by {names})"
+        raise Conflict(what, hint)
     return offset
 
 
@@ -249,5 +255,5 @@ def _status_message(
         return f"version {state.versions[1].version} is scoring requests in shadow mode"
     arms = zip(spec.arms, state.versions, state.shares(spec)[-1][1], strict=True)
     return ", ".join(
-        f"{a.name}: version {v.version} for {share:.3g} of all units" for a, v, share in arms
+        f"{a.name}: version {v.version} for {fraction:.3g} of all units" for a, v, fraction in arms
     )

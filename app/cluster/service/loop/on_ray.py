@@ -263,7 +263,7 @@ class RayMaterializations:
 
 
 def read_outcomes(clock: Clock, settings: Settings, ledger: SloLedger) -> None:
-    """Records the replicas' request counts. If a poll fails, the next one catches up."""
+    """Polls the replicas' request counts into the SLO ledger. A failed poll loses no counts."""
     add_replica_counts(clock, settings, ledger, counts_at_proxy())
 
 
@@ -272,7 +272,7 @@ def add_replica_counts(
 ) -> bool:
     """Adds the replicas' request counts to the SLO ledger.
 
-    If HAProxy also counts requests, only outcomes that are invisible to it are added. Returns False
+    If HAProxy also counts requests, only outcomes that it cannot observe are added. Returns False
     if the replicas did not respond.
     """
     pools = settings.serving.places
@@ -349,7 +349,7 @@ class RayClusterRuntime:
         self._workers.refresh(sources)
 
     def apart(self) -> frozenset[str]:
-        """Returns the addresses of nodes that do not share the home."""
+        """Returns the addresses of nodes without access to the home directory."""
         return frozenset(nodes_without_home(self._platform.home))
 
     def start(self, name: str) -> None:
@@ -494,7 +494,7 @@ def _min_replicas(home: Home, settings: Settings) -> int:
 
 def serving_is_up(pools: Iterable[int]) -> bool:
     """Returns whether all predictor applications are running."""
-    status, names = _try_serve_call(serve.status), [predictors.app_name(place) for place in pools]
+    status, names = _try_serve_call(serve.status), [predictors.app_name(pool) for pool in pools]
     applications = {} if status is None else status.applications
     return all(n in applications and applications[n].status == "RUNNING" for n in names)
 

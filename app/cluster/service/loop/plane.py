@@ -132,8 +132,8 @@ class ControlPlane:
     def step(self) -> Mapping[str, int]:
         """Reconciles until no actions remain; returns the number of actions by type.
 
-        A failed action does not stop the others or the chores; the first failure is raised at the
-        end.
+        If an action fails, the remaining actions and background tasks still run, and the first
+        failure is raised at the end.
         """
         counts: Counter[str] = Counter()
         try:
@@ -300,13 +300,13 @@ class ControlPlane:
         version = self.gallery.get(spec.family, candidate.version)
         if has_active_run(self.catalog, version) and not was_champion(self.gallery, version):
             return ValidationVerdict(
-                "its training run has not finished evaluating its gates", again=True
+                "the training run is still evaluating this version's gates", again=True
             )
         reason = gate_block_reason(self.catalog, self.gallery, version)
         if not reason:
             return ValidationVerdict()
-        hint = f"To allow it: tondo models promote {version.name} --force --reason accepted"
-        return ValidationVerdict(f"its gates held it: {reason}", hint)
+        hint = f"To override, run: tondo models promote {version.name} --force --reason accepted"
+        return ValidationVerdict(f"blocked by a training gate: {reason}", hint)
 
     def _check_consistency(
         self, spec: DeploymentSpec, serving: Candidate | None
@@ -351,7 +351,7 @@ class ControlPlane:
         try:
             self.world.push(state)
         except Unavailable as error:
-            _log.warning("could not push to the replicas: %s", error.what)
+            _log.warning("cannot push the desired state to the replicas: %s", error.what)
 
     def _memory_bytes(self, digest: str) -> int:
         """Returns a package's memory use in bytes, or 0 if the replicas must estimate it."""
@@ -376,7 +376,7 @@ class ControlPlane:
     def _build_desired_model(
         self, served: ServedModelVersion, previous: DesiredModel | None
     ) -> DesiredModel:
-        """Builds the model entry to push, reusing the path and size from ``previous``."""
+        """Builds a model's desired state, reusing the package path and size from ``previous``."""
         digest, path = served.digest, previous.path if previous else ""
         if previous is None and not self.fetched:
             path = str(self.artifacts.path(digest))

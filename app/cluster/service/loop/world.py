@@ -71,7 +71,7 @@ class DedicatedReplicaManager(Protocol):
         ...
 
     def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
-        """Starts moving a model's dedicated replicas to a lifecycle stage. Does not block."""
+        """Starts transitioning a model's dedicated replicas to stage ``to``, without blocking."""
         ...
 
     def work(self) -> LoadSample | None:
