@@ -1,4 +1,4 @@
-"""The GenAI Gateway: one API for the language models of many providers.
+"""The GenAI Gateway: a unified API for multiple LLM providers.
 
 Only the base error is exported here, so that importing one module does not load the others.
 ``assembly.open_gateway`` builds a gateway.

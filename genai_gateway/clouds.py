@@ -102,7 +102,7 @@ class TokenAuthentication(Authentication):
 
 def _credentials_error(reason: Exception) -> UpstreamFailed:
     """Logs the cause for the operator and returns a generic error for the client."""
-    _log.error("no credentials for a provider: %s: %s", type(reason).__name__, reason)
+    _log.error("cannot obtain provider credentials: %s: %s", type(reason).__name__, reason)
     return UpstreamFailed(
         "the gateway has no valid credentials for the upstream",
         "Ask the operator to check the gateway's log.",

@@ -218,7 +218,9 @@ def _parse_project_limits(fields: Fields) -> ProjectLimits:
 def _reject_unknown(fields: Fields) -> None:
     for name in fields.rest():
         path = fields.place(name)
-        raise ConfigurationError(f"{path} is not a setting", "Check the spelling or remove it.")
+        raise ConfigurationError(
+            f"{path} is not a valid setting", "Check the spelling or remove it."
+        )
 
 
 def _check_references(config: GatewayConfig) -> None:

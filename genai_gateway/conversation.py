@@ -99,7 +99,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class Opaque:
-    """A part specific to ``schema``, passed through unchanged."""
+    """A provider-specific message part, passed through unchanged."""
 
     schema: str
     data: Json

@@ -52,7 +52,7 @@ def read_file(name: str, folder: str) -> bytes:
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror}", _HINT) from None
     if sha256(data).hexdigest() != _DIGESTS[name]:
-        raise ConfigurationError(f"{path} is damaged or is not from {_REPOSITORY}", _HINT)
+        raise ConfigurationError(f"{path} is corrupt or is not from {_REPOSITORY}", _HINT)
     return data
 
 
@@ -133,11 +133,13 @@ class MiniLmBackend(Backend):
         self._threads = ThreadPoolExecutor(thread_name_prefix="minilm")
 
     def turn(self, request: ChatRequest, model: str) -> Turn:
-        raise CannotTranslate(f"{NAME} only creates embeddings", "Use a chat model.")
+        raise CannotTranslate(f"model {NAME} only supports embeddings", "Use a chat model.")
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         if request.dimensions not in (None, DIMENSIONS):
-            raise CannotTranslate(f"{NAME} always has {DIMENSIONS} dimensions", "", "dimensions")
+            raise CannotTranslate(
+                f"model {NAME} only supports {DIMENSIONS} dimensions", "", "dimensions"
+            )
         for name in request.extra:
             raise CannotTranslate(f"{NAME} does not support {name}", f"Remove {name}.", name)
         return await asyncio.get_running_loop().run_in_executor(self._threads, self._embed, request)

@@ -146,6 +146,6 @@ class UnreadableAnswer(UpstreamFailed):
 
 
 class UpstreamTimedOut(UpstreamFailed):
-    """A model server timed out on the first token, the next token or the whole response."""
+    """The gateway timed out waiting for the first token, the next token or the full response."""
 
     status = 504

@@ -28,7 +28,7 @@ from tondo.genai_gateway.conversation import (
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The first event of a response."""
+    """The first event in a streamed response."""
 
     id: str
     model: str
@@ -96,7 +96,7 @@ class Unknown:
 
 @dataclass(frozen=True, slots=True)
 class Cited:
-    """A choice's citations, with offsets from the start of its text."""
+    """A stream event with a choice's citations. Offsets are relative to the choice's text."""
 
     pages: tuple[WebCitation, ...]
     choice: int = 0

@@ -17,12 +17,16 @@ RequestCompleter = Callable[[], Awaitable[ChatRequest]]
 
 @dataclass(slots=True)
 class Exchange:
-    """A request and the state that the layers record for it. Times are UTC microseconds.
+    """A request and the state that the gateway's layers record while handling it.
 
-    For a stored prompt with features, ``complete`` fetches the features and returns the full
-    request. ``unpaid`` lists targets that failed but may still bill, each with its reported usage.
-    ``limits`` holds the provider's rate limit headers. ``estimated`` is true if the usage is an
-    estimate, and ``is_priced`` is true if the full cost is known.
+    Timestamps are in UTC microseconds.
+
+    Attributes:
+        complete: Fetches a stored prompt's features and returns the full request.
+        unpaid: The targets that failed but may still bill, each with its reported usage.
+        limits: The provider's rate limit headers.
+        estimated: Whether the usage is an estimate.
+        is_priced: Whether the full cost is known.
     """
 
     id: str

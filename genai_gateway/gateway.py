@@ -165,7 +165,7 @@ class Gateway:
 
 def _forbidden_model_error(caller: Caller, model: str) -> Forbidden:
     return Forbidden(
-        f"the key {caller.key} may not use the model {model}",
+        f"key {caller.key} is not allowed to use model {model}",
         f"Choose another model or key. Permitted: {', '.join(caller.models) or 'none'}.",
     )
 

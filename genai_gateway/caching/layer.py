@@ -1,4 +1,4 @@
-"""The response cache layer. It runs after redaction, so it stores only placeholders."""
+"""The response cache layer. It runs after redaction, so redacted values are never cached."""
 
 from __future__ import annotations
 
@@ -82,15 +82,15 @@ class CacheLayer:
             self._cache.put(key, answer, ttl_s)
 
     async def _stream_and_store(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
-        fold, cacheable = StreamAccumulator(), True
+        accumulator, cacheable = StreamAccumulator(), True
         try:
             async for events in stream:
                 for event in events:
                     cacheable = cacheable and _is_cacheable_event(event)
-                    fold.add(event)
+                    accumulator.add(event)
                 yield events
-            if cacheable and fold.finished:
-                self._store(key, fold.answer(), ttl_s)
+            if cacheable and accumulator.finished:
+                self._store(key, accumulator.answer(), ttl_s)
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
 

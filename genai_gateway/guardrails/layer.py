@@ -51,7 +51,7 @@ _MAX_INLINE_CHARS = 50_000
 class GuardrailLayer:
     """Applies each route's guardrail policy to its requests and responses.
 
-    ``refused`` is called when a non-streaming response is rejected, so the cache can evict it.
+    ``on_reject`` is called when a non-streaming response is rejected, so the cache can evict it.
     """
 
     def __init__(
@@ -238,7 +238,7 @@ def _build_delta(key: _ChannelKey, text: str, signature: str = "") -> Event:
 
 
 def _request_text(request: ChatRequest) -> str:
-    """Joins all request text that could collide with a placeholder."""
+    """Concatenates a request's text, so that new placeholders can avoid colliding with it."""
     strings = [text_of(part) for part in request.parts()]
     if request.extra or request.metadata or request.user:
         other_fields = (dict(request.extra), dict(request.metadata), request.user)

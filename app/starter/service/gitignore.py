@@ -1,4 +1,4 @@
-"""The ``.gitignore`` of a new project."""
+"""Writes a new project's ``.gitignore``."""
 
 from __future__ import annotations
 

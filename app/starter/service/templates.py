@@ -1,4 +1,4 @@
-"""``tondo init``: a small project with synthetic data, ready to train and serve.
+"""Creates a small project with synthetic data for ``tondo init``, ready to train and serve.
 
 The data is always the same except for its dates.
 """
@@ -35,14 +35,14 @@ _RETURN_WINDOW_DAYS = 7
 
 
 def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
-    """Writes orders and returns; some customers return more, especially expensive orders."""
+    """Writes synthetic orders and returns. Return rates depend on the customer and the amount."""
     random = np.random.default_rng(7)
     customers = random.integers(0, _CUSTOMERS, _ORDERS)
-    habit = random.normal(-1.6, 1.4, _CUSTOMERS)
+    return_propensity = random.normal(-1.6, 1.4, _CUSTOMERS)
     ordered_at = _random_times(random, start, now, _ORDERS)
     amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
-    chance = 1 / (1 + np.exp(-(habit[customers] + 0.02 * (amount - 40))))
-    is_returned = random.random(_ORDERS) < chance
+    return_probability = 1 / (1 + np.exp(-(return_propensity[customers] + 0.02 * (amount - 40))))
+    is_returned = random.random(_ORDERS) < return_probability
     returned_at = ordered_at + _seconds(random.uniform(1, _RETURN_WINDOW_DAYS, _ORDERS) * 86_400)
     is_labeled = ordered_at < np.datetime64(
         _to_naive(now - timedelta(days=_RETURN_WINDOW_DAYS)), "s"
@@ -68,7 +68,7 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
 
 
 def deliveries(folder: Path, start: datetime, now: datetime) -> None:
-    """Writes deliveries, whose times depend on the courier and the distance."""
+    """Writes synthetic deliveries whose durations depend on the courier and the distance."""
     random = np.random.default_rng(7)
     couriers = random.integers(0, _COURIERS, _DELIVERIES)
     pace = random.normal(5, 1.2, _COURIERS).clip(2.5)

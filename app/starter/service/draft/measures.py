@@ -61,7 +61,7 @@ def _codes(values: pa.Array) -> Ints:
 
 
 def key_codes(table: Table, names: Sequence[str]) -> Ints:
-    """Returns the ``group_codes`` for the named columns."""
+    """Factorizes a table's named columns into group codes. Rows with a null are coded as -1."""
     return group_codes([table.columns[name].values for name in names])
 
 
@@ -131,10 +131,10 @@ def group_agreement(codes: Ints, values: Floats) -> float:
     within = total = 0.0
     for column in values.reshape(len(values), -1).T:
         is_valid = (codes >= 0) & ~np.isnan(column)
-        freedom = int(is_valid.sum()) - np.count_nonzero(np.bincount(codes[is_valid]))
-        if freedom > 0:
+        degrees_of_freedom = int(is_valid.sum()) - np.count_nonzero(np.bincount(codes[is_valid]))
+        if degrees_of_freedom > 0:
             deviations = column[is_valid] - group_means(codes, column)[codes[is_valid]]
-            within += float((deviations**2).sum()) / freedom
+            within += float((deviations**2).sum()) / degrees_of_freedom
             total += float(column[is_valid].var(ddof=1))
     return 1 - within / total if total else 0.0
 

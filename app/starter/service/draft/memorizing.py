@@ -1,4 +1,4 @@
-"""Finds groups of rows that a model could memorize, from their values alone.
+"""Detects groups of rows that a model could memorize, using only the column values.
 
 A small model is scored twice on the same rows: with the planned split, and with whole groups held
 out. If it does much better with the planned split, that split rewards recognizing the groups.
@@ -120,7 +120,7 @@ def _codes(key: Sequence[Column]) -> Ints:
 
 
 def _agreement_lower_bound(codes: Ints, targets: Floats) -> float:
-    """Returns a lower bound on outcome agreement within groups, or -1 if few keys repeat."""
+    """Returns a lower bound on within-group label similarity, or -1 if too few keys repeat."""
     repeats = len(codes) - count_groups(codes)
     if repeats < max(_MIN_GROUPS, 0.05 * len(codes)):
         return -1.0
@@ -130,21 +130,21 @@ def _agreement_lower_bound(codes: Ints, targets: Floats) -> float:
 
 def _candidate_keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
     """Returns the most promising column sets to test for memorization."""
-    likeness = {
+    agreement = {
         column.name: _agreement_lower_bound(_codes([column]), targets) for column in columns
     }
-    ranked = [column for column in columns if likeness[column.name] > -1]
-    ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MAX_INPUTS]
+    ranked = [column for column in columns if agreement[column.name] > -1]
+    ranked = sorted(ranked, key=lambda column: -agreement[column.name])[:_MAX_INPUTS]
     # A measurement such as the day of a study may explain more than the subject does.
-    singles = [
+    single_keys = [
         [column]
         for column in ranked
-        if likeness[column.name] > _MIN_AGREEMENT / 2 or _is_repeated([column], columns)
+        if agreement[column.name] > _MIN_AGREEMENT / 2 or _is_repeated([column], columns)
         if _may_group([column], columns)
     ]
-    singles.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
-    combined = [key for key in _composite_keys(ranked, targets) if _may_group(key, columns)]
-    return [*singles[:_MAX_CANDIDATES], *combined]
+    single_keys.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
+    composite_keys = [key for key in _composite_keys(ranked, targets) if _may_group(key, columns)]
+    return [*single_keys[:_MAX_CANDIDATES], *composite_keys]
 
 
 def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
@@ -163,7 +163,7 @@ def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[
 
 
 def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
-    """Checks whether a key's groups look like subjects rather than ordinary categories."""
+    """Checks whether a key may identify individuals, such as patients, rather than categories."""
     codes = _codes(key)
     sizes = np.bincount(codes)
     if len(sizes) < _MIN_GROUPS or sizes.max() > _MAX_GROUP_FRACTION * len(codes):
@@ -258,7 +258,7 @@ def _out_of_fold_errors(features: Floats, targets: Floats, folds: Ints, is_fitte
     """Returns each row's out-of-fold squared error."""
     predictions = np.zeros_like(targets)
     for fold in np.unique(folds):
-        is_held = folds == fold
-        if (rows := is_fitted & ~is_held).any():
-            predictions[is_held] = fit(features[rows], targets[rows])(features[is_held])
+        is_held_out = folds == fold
+        if (rows := is_fitted & ~is_held_out).any():
+            predictions[is_held_out] = fit(features[rows], targets[rows])(features[is_held_out])
     return np.asarray(((predictions - targets) ** 2).sum(axis=1))

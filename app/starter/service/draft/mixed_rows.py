@@ -50,16 +50,17 @@ def _polymorphic_notes(
         if not match or name in keys or not (column.is_key and 1 < column.distinct <= _MAX_TYPES):
             continue
         types = [str(value) for value in column.values.drop_null().unique().to_pylist()]
-        names_table = any(stem(re.split(r"\W", each.casefold())[-1]) in targets for each in types)
+        references_table = any(
+            stem(re.split(r"\W", each.casefold())[-1]) in targets for each in types
+        )
         is_pair = stem(match[1]) == stem(key)
         is_generic = match[1] in ("content", stem(key)) and _ANY_OWNER.fullmatch(stem(key))
-        if names_table or is_pair or is_generic:
+        if references_table or is_pair or is_generic:
             yield (
                 f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
-                f"whatever its {name} is "
-                f"({format_examples(types)}). If that column selects the referenced table, "
-                "unrelated rows "
-                f"are matched: clear {key} in the rows of the other types, and run init again."
+                f"regardless of column {name} ({format_examples(types)}). If that column selects "
+                f"the referenced table, unrelated rows are matched: clear {key} in the rows of the "
+                "other types, and run init again."
             )
 
 
@@ -67,13 +68,13 @@ def _stale_row_notes(table: Table, keys: Sequence[str]) -> Iterator[str]:
     """Warns if aggregates include rows that are flagged as outdated or deleted."""
     if not set(keys) <= table.columns.keys() or is_unique(table, keys):
         return
-    lists_entities = is_own_key(keys[-1], table.name)
+    is_entity_table = is_own_key(keys[-1], table.name)
     for name, column in table.columns.items():
-        is_mark = _STALE.fullmatch(name) and (column.dtype == "time" or column.distinct <= 2)
-        is_version = lists_entities and _VERSION.fullmatch(name)
-        if (is_mark or is_version) and column.distinct + bool(column.values.null_count) > 1:
+        is_stale_flag = _STALE.fullmatch(name) and (column.dtype == "time" or column.distinct <= 2)
+        is_version = is_entity_table and _VERSION.fullmatch(name)
+        if (is_stale_flag or is_version) and column.distinct + bool(column.values.null_count) > 1:
             yield (
-                f"Check: all rows of {table.name} with the same {' and '.join(keys)} count, "
-                f"whatever their {name} is. If it marks old versions or deleted rows, remove those "
-                "that were no longer valid at prediction time, and run init again."
+                f"Check: all rows of {table.name} with the same {' and '.join(keys)} are used, "
+                f"regardless of column {name}. If that column marks old versions or deletions, "
+                "remove the rows that were no longer valid at prediction time, and run init again."
             )

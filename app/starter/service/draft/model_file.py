@@ -1,4 +1,4 @@
-"""Generates a drafted project's model.py."""
+"""Generates model.py for a project created by ``tondo init --data``."""
 
 from __future__ import annotations
 
@@ -88,14 +88,14 @@ def _format_assumptions(assumptions: Sequence[str]) -> str:
 
 
 def _split_constants(choices: Choices) -> str:
-    """Returns the source of the constants for the split's boundaries and gap."""
+    """Generates the code that defines the split's boundary and gap constants."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
     try:
         bounds = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
     except OverflowError:
         raise BadInput(
-            f"{choices.time} of {choices.main.name} has placeholders such as 0001-01-01 or "
-            "9999-12-31, so its rows cannot be split by time",
+            f"cannot split table {choices.main.name} by time: column {choices.time} has "
+            "placeholders such as 0001-01-01 or 9999-12-31",
             "Clear those cells, or choose another column with --time.",
         ) from None
     lines = [

@@ -50,18 +50,18 @@ _MAX_CODES = 100
 def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
     """Infers how to parse a numeric column. Returns None if the column is not numeric.
 
-    The type is ``str`` if too many values are not numbers, which a note then says. Raises BadInput
-    if the decimal sign is unclear.
+    Falls back to ``str``, with a note, if too many values are invalid. Raises BadInput if the
+    decimal separator is ambiguous.
     """
     unit = _dominant_unit(values)
     unitless = replace(values, texts=strip_unit(values.texts, unit)) if unit else values
     if unitless.share(_NUMBER) < MOSTLY:
         return _detect_ambiguous_sign(raw, values) or _detect_mixed_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
-    codes = unitless.share(CODES)
+    code_fraction = unitless.share(CODES)
     if unitless.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
-        codes = 0  # dates, some of them unknown
-    if codes * unitless.rows > (0 if is_named_like_an_id(raw.name) else 1):
+        code_fraction = 0  # dates, some of them unknown
+    if code_fraction * unitless.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
     if is_named_like_an_id(raw.name) and unitless.share(ROUNDED):
         return Finding("str")
@@ -73,20 +73,23 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
-    errors, are_few = values.find_invalid(lambda texts: cast_column(column, texts, "float"))
+    errors, has_few_errors = values.find_invalid(lambda texts: cast_column(column, texts, "float"))
     for text, error in errors.items():
-        is_ambiguous = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
+        is_ambiguous = (
+            column.decimal == UNCLEAR and "--decimal" in error.hint and not has_few_errors
+        )
         if isinstance(error, Unclear) or is_ambiguous:
             raise BadInput(
-                f"{raw.location_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
+                f"{raw.location_of(text)}: {raw.name} is {text!r}, and the decimal separator is "
+                "ambiguous",
                 "Specify it with --decimal , or --decimal .",
             )
-    if not are_few or _are_ids_or_categories(raw, values, list(errors)):
+    if not has_few_errors or _are_ids_or_categories(raw, values, list(errors)):
         return _as_text(raw, next(iter(errors)), "is not a number")
     finding = Finding("float", unit=unit)
     if text := _first_match(values, r"[.,]\d+-", errors):
         finding.notes.append(
-            f"{raw.location_of(text)}: {text!r} has its minus sign at the end. Such values of "
+            f"{raw.location_of(text)}: {text!r} has a trailing minus sign. Such values in column "
             f"{raw.name} are read as negative numbers."
         )
     for text in list(errors):
@@ -94,24 +97,26 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
             finding.read_as[text] = digits
             del errors[text]
     if is_named_like_an_id(raw.name):  # R writes the id 100000 as 1e+05
-        short = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
-        finding.read_as |= {text: str(int(float(text))) for text in short.to_pylist()}
+        scientific_ids = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
+        finding.read_as |= {text: str(int(float(text))) for text in scientific_ids.to_pylist()}
     finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
     if not unit and (is_named_like_an_id(raw.name) or _is_key_name(raw.name)):
         finding.read_as_empty(
             raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
         )
-    stray = [] if unit else _binary_outliers(values, column, values.without(finding.read_as))
-    finding.read_as_empty(raw, stray, "invalid in a 0/1 column")
+    outliers = [] if unit else _binary_outliers(values, column, values.without(finding.read_as))
+    finding.read_as_empty(raw, outliers, "invalid in a 0/1 column")
     texts = values.without(finding.read_as)
-    fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
-    if _can_parse(column, pa.concat_arrays([texts, fixed]), "int"):
+    corrected_values = pa.array(list(filter(None, finding.read_as.values())), pa.string())
+    if _can_parse(column, pa.concat_arrays([texts, corrected_values]), "int"):
         finding.dtype = "int"
     if unit == "%":
         # Without the sign, 12 may mean 12% or 1,200%.
-        unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
-        finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
-        finding.notes.append(f"{raw.name} has percentages: 12% is read as 0.12, also in requests.")
+        non_percentages = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
+        finding.read_as_empty(raw, non_percentages.to_pylist(), "not a percentage")
+        finding.notes.append(
+            f"{raw.name} contains percentages: 12% is read as 0.12. Use fractions in requests too."
+        )
     finding.notes += _merged_code_notes(raw, texts)
     return finding
 
@@ -133,8 +138,8 @@ def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
             note = (
                 f"Check: {raw.name} has {other!r} and {text!r} "
                 f"({raw.location_of(text)}), which are "
-                "read as one number. If they are different versions or codes, write all values "
-                f"like v{text.replace('.', '_')}, and run init again."
+                "read as the same number. If they are different versions or codes, format all "
+                f"values like v{text.replace('.', '_')}, and run init again."
             )
             return [note]
     return []
@@ -168,10 +173,10 @@ def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[s
     texts = values.without(finding.read_as)
     floats = cast_column(column, texts, "float")
     fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
-    are_few = (
+    are_rare = (
         len(fractions) <= _FEW_VALUES and values.count_rows_with(fractions) <= RARE * values.rows
     )
-    return fractions if are_few else []
+    return fractions if are_rare else []
 
 
 def _dominant_unit(values: Values) -> str:
@@ -198,7 +203,7 @@ def _detect_ambiguous_sign(raw: RawColumn, values: Values) -> Finding | None:
     text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
     if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
         return None
-    return _as_text(raw, text, "may or may not be negative")
+    return _as_text(raw, text, "has an ambiguous sign")
 
 
 def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) -> str:
@@ -210,9 +215,9 @@ def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
     """Detects amounts in mixed currencies, which cannot be compared as numbers."""
     if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
         return None
-    usual = _count_units(values).most_common(1)[0][0]
+    dominant_unit = _count_units(values).most_common(1)[0][0]
     texts = values.texts[:_SAMPLE_SIZE].to_pylist()
-    other = next((text for text in texts if unit_of(text) != usual), None)
+    other = next((text for text in texts if unit_of(text) != dominant_unit), None)
     return None if other is None else _as_text(raw, other, "has a different unit from most values")
 
 

@@ -30,7 +30,7 @@ def explain_omissions(
     routes: Routes,
     screening: Screening,
 ) -> None:
-    """Records an exclusion reason for each column not in ``read`` or used by a view."""
+    """Records an exclusion reason for each column that is neither in ``read`` nor in a view."""
     names = routes.tables_leading_to([table.name for table in tables])
     keys = [end for pair in routes.followed if pair[1][0] in names for end in pair]
     columns = [*read, *keys, *(column for view in views for column in _view_columns(view))]
@@ -79,13 +79,13 @@ def _omission_reason(table: Table, column: Column, routes: Routes) -> str:
         hint = f". If it is a quantity, add --keep {table.name}.{name}"
         return "its name suggests an id" + (hint if column.dtype == "int" else "")
     if routes.is_id(table.name, name):
-        return "it is unique in every row"
+        return "all of its values are unique"
     if is_like_short_times(name, column.values):
-        return "its values may be times"
+        return "its values may be timestamps"
     if counted_values(column):
         return _SAME_COUNTS if _has_constant_counts((table.name, name), routes) else NO_FEATURE
     if column.dtype == "str":
-        return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
+        return f"it has too many distinct values: {column.distinct:,} in {column.known:,} cells"
     return NO_FEATURE
 
 

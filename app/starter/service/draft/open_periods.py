@@ -22,7 +22,7 @@ def with_period_starts(table: Table) -> Table:
         filled = replace(table, columns={**table.columns, name: replace(column, values=starts)})
         periods = (find_validity(filled, [key]) for key in keys)
         if any(period and period.start == name for period in periods):
-            change = f"has 1900-01-01 for a blank {name}, meaning no lower bound"
+            change = f"fills blank {name} values with 1900-01-01, meaning no lower bound"
             return replace(
                 filled, steps=(*table.steps, FillStart(name)), changes=(*table.changes, change)
             )

@@ -30,16 +30,16 @@ def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
     year, week = parts.columns["year"], parts.columns.get("week")
     if _OTHER_YEAR.search(year) or _jumps_with_each_year(table, parts):
         yield (
-            f"Check: {table.name}.{year} may not begin in January, but is read as a calendar year. "
-            f"If that puts rows in the wrong order, {_HINT}"
+            f"Check: {table.name}.{year} is read as a calendar year, but may not begin in "
+            f"January. If that puts rows in the wrong order, {_HINT}"
         )
     if week and (example := _impossible_week(table, year, week)):
         yield (
-            f"Check: {table.name} has {example}, which is not an ISO week, so its rows fall in a "
-            f"week of another year. To keep them apart, {_HINT}"
+            f"Check: {table.name} has {example}, which is not an ISO week, so those rows are "
+            f"assigned to a week in another year. To avoid this, {_HINT}"
         )
     elif week:
-        yield f"{parts} are read as ISO weeks. For another numbering, {_HINT}"
+        yield f"{parts} are read as ISO weeks. To use a different week numbering, {_HINT}"
 
 
 def _jumps_with_each_year(table: Table, parts: TimeParts) -> bool:

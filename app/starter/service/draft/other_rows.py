@@ -1,4 +1,4 @@
-"""Detects tables that hold more rows of the training table, such as a test set."""
+"""Detects tables that are another split of the training table, such as a test set."""
 
 from __future__ import annotations
 
@@ -18,15 +18,16 @@ _MIN_OTHER_OVERLAP, _MIN_MAIN_OVERLAP, _MIN_COLUMNS = 0.8, 0.6, 3
 def has_other_rows(table: Table, main: Table, label: str) -> bool:
     """Checks whether a table is another split of ``main``, such as a test set.
 
-    Earlier events of the same shape, such as last year's orders, are a history and do not count.
+    A table of earlier events with the same columns, such as last year's orders, is treated as
+    history instead.
     """
     names = set(table.columns) - {label}
     shared = names & set(main.columns)
     if not shared or len(shared) < _MIN_OTHER_OVERLAP * len(names):
         return False
     is_wide = len(shared) >= max(_MIN_COLUMNS, _MIN_MAIN_OVERLAP * (len(main.columns) - 1))
-    is_alike = is_wide and not all(is_named_id(main.columns[name]) for name in shared)
-    if is_alike and _PART.search(table.name):
+    is_similar = is_wide and not all(is_named_id(main.columns[name]) for name in shared)
+    if is_similar and _PART.search(table.name):
         return True
     if event_time(table):
         return False
@@ -36,7 +37,7 @@ def has_other_rows(table: Table, main: Table, label: str) -> bool:
         return False
     # A sample submission has only ids and the label.
     is_disjoint = any(not _overlap(a, b) for a, b in ids if stem(a.name) or shared == names)
-    return is_alike or (is_disjoint and label in table.columns)
+    return is_similar or (is_disjoint and label in table.columns)
 
 
 def _overlap(left: Column, right: Column) -> bool:

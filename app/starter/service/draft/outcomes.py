@@ -54,7 +54,7 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
     """
     if "<" in column.dtype:
         raise BadInput(
-            f"{column.name} contains lists, which cannot be predicted",
+            f"column {column.name} contains lists, which cannot be predicted",
             "Set --predict to a column with one value per row.",
         )
     if answer != "classes":
@@ -64,8 +64,8 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
         return outcome
     if answer not in (answers := _allowed_outputs(outcome)):
         raise BadInput(
-            f"--answer {answer} does not fit {column.name}, a column of type {column.dtype} with "
-            f"{column.distinct:,} different values",
+            f"--answer {answer} is not valid for column {column.name} (type {column.dtype}, "
+            f"{column.distinct:,} distinct values)",
             f"Use --answer {' or '.join(answers)}.",
         )
     return Outcome(column, answer)
@@ -81,7 +81,7 @@ def _require_exact_numbers(column: Column) -> None:
     if len(bounds) and len(others) <= len(texts) / 5:
         classes = " To predict each value as a class, add --answer classes."
         raise BadInput(
-            f"{column.name} mixes numbers with values such as {bounds[0].as_py()!r}",
+            f"column {column.name} mixes numbers with values such as {bounds[0].as_py()!r}",
             "Replace these values with numbers, or leave them blank."
             + (classes if column.distinct <= _MAX_CLASSES else ""),
         )
@@ -102,25 +102,26 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
     column = outcome.column
     if outcome.happened == 0 and pc.min(column.values).as_py() == -1:
         yield (
-            f"Check: {column.name} is 0 or -1, and the model predicts 0. If -1 means yes, as in "
-            "Access, change == 0 to == -1 in model.py."
+            f"Check: {column.name} is 0 or -1, and 0 is used as the positive class. If -1 means "
+            "yes, as in Microsoft Access, change == 0 to == -1 in model.py."
         )
     if column.dtype != "int" or not 2 < column.distinct <= min(_MAX_CODES, column.known / 2):
         return
     bounds = pc.min_max(column.values).as_py()
     low, high = bounds["min"], bounds["max"]
-    start = f"{column.name} has {column.distinct} different numbers, {low} to {high},"
+    prefix = f"{column.name} has {column.distinct} distinct values ({low} to {high})"
     if outcome.answer == "classes":
-        yield f"{start} and is treated as categorical. If it is a quantity, add --answer value."
+        yield f"{prefix} and is treated as categorical. If it is a quantity, add --answer value."
     else:
-        yield f"{start} and is treated as a quantity. If it holds codes, add --answer classes."
+        yield f"{prefix} and is treated as a quantity. If it contains codes, add --answer classes."
 
 
 def _default_outcome(column: Column) -> Outcome:
     values = [value for value in column.values.unique().to_pylist()[:64] if value is not None]
     if column.distinct < 2:
         raise BadInput(
-            f"{column.name!r} has the same value in all rows", "Choose a column that varies."
+            f"target column {column.name!r} has the same value in all rows",
+            "Choose a column that varies.",
         )
     if column.dtype == "bool":
         return Outcome(column, "probability")
@@ -129,7 +130,7 @@ def _default_outcome(column: Column) -> Outcome:
     if column.dtype == "str":
         if column.distinct > _MAX_CLASSES:
             raise BadInput(
-                f"{column.name!r} has {column.distinct:,} distinct strings",
+                f"target column {column.name!r} has {column.distinct:,} distinct strings",
                 f"At most {_MAX_CLASSES} classes are supported. Choose another column.",
             )
         return Outcome(column, "classes")
@@ -139,7 +140,8 @@ def _default_outcome(column: Column) -> Outcome:
     if column.dtype in ("int", "float"):
         return Outcome(column, "value")
     raise BadInput(
-        f"{column.name!r} is a {column.dtype}", "Choose a numeric, bool or string column."
+        f"target column {column.name!r} has unsupported type {column.dtype}",
+        "Choose a numeric, bool or string column.",
     )
 
 

@@ -25,7 +25,7 @@ _UNLIKELY = 0.01
 
 
 def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table:
-    """Drops the rows that a later file repeats.
+    """Deduplicates rows across a table's files, keeping the copy in the last file.
 
     If the data is inconclusive, prompts the user, or keeps the rows and adds a note.
     """
@@ -51,25 +51,29 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     if not count:
         return table
     times = [name for name in rows.compared if table.columns[name].dtype == "time"]
-    shares = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
+    fractions = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
     is_certain = table.name in guidance.drops_duplicates or any(
         _proves_copies(rows, name, fraction, count, is_event=is_main or bool(times))
-        for name, fraction in shares.items()
+        for name, fraction in fractions.items()
     )
     if not is_certain:
-        row_keys = [fraction for name, fraction in shares.items() if rows.is_unique_in_files(name)]
-        if row_keys and max(shares.values()) < _LOW_OVERLAP:
+        row_keys = [
+            fraction for name, fraction in fractions.items() if rows.is_unique_in_files(name)
+        ]
+        if row_keys and max(fractions.values()) < _LOW_OVERLAP:
             return table
-        likely = [name for name, fraction in shares.items() if fraction >= _MAJORITY]
+        likely = [name for name, fraction in fractions.items() if fraction >= _MAJORITY]
         if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
             return table
     _, first, second = _first_duplicate(rows, successors)
-    problem = f"{_describe_repeats(count, table)}, such as one of {first} in {second}"
+    problem = (
+        f"{_describe_repeats(count, table)} (for example, {second} repeats a row from {first})"
+    )
     if table.is_complete and (is_certain or guidance.confirms(f"{problem}. Are they copies?")):
-        return _keep_last(rows, rows.compared, [*table.notes, f"{problem}. Each counts once."])
+        return _keep_last(rows, rows.compared, [*table.notes, f"{problem}. Only one copy is used."])
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove the copies"
     return table.with_note(
-        f"Check: {problem}, and every copy counts. If the files overlap, counts, sums and the "
+        f"Check: {problem}, and every copy is used. If the files overlap, counts, sums and the "
         f"score are wrong: {fix}.",
     )
 
@@ -120,24 +124,25 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
         differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
         value = as_key(rows.table.columns[name]).values[row].as_py()
         problem = (
-            f"{_describe_repeats(int(is_revised.sum()), table)} with other values: {name} "
-            f"{value} has "
-            f"another {differing[0]} in {second} than in {first}"
+            f"{_describe_repeats(int(is_revised.sum()), table)} with different values: {name} "
+            f"{value} has a different {differing[0]} in {second} than in {first}"
         )
         # A list of entities has no use for two rows, unless a time says when each one held.
-        is_list = (
+        is_entity_table = (
             is_own_key(name, table.name)
             and not (is_main or periods)
             and rows.ids_agree_across_files(name)
         )
-        is_list = is_list and all(table.columns[n].dtype != "time" for n in differing)
-        question = f"{problem}. Should only the row from the last file count?"
-        if table.is_complete and (is_list or guidance.confirms(question)):
-            note = f"Check: {problem}. Only the row from the last file, here {second}, counts."
+        is_entity_table = is_entity_table and all(
+            table.columns[n].dtype != "time" for n in differing
+        )
+        question = f"{problem}. Use only the row from the last file?"
+        if table.is_complete and (is_entity_table or guidance.confirms(question)):
+            note = f"Check: {problem}. Only the row from the last file ({second}) is used."
             return _keep_last(rows, [name, time] if time else [name], [*table.notes, note])
         return table.with_note(
-            f"Check: {problem}. Both rows count. If one corrects the other, counts, sums and the "
-            "score are wrong: remove the outdated rows from the files.",
+            f"Check: {problem}. Both rows are used. If one corrects the other, counts, sums and "
+            "the score are wrong: remove the outdated rows from the files.",
         )
     return table
 
@@ -159,4 +164,4 @@ def _first_duplicate(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
 
 def _describe_repeats(count: int, table: Table) -> str:
     rows = "1 row" if count == 1 else f"{count:,} rows"
-    return f"{table.name} repeats {rows} of earlier files"
+    return f"{table.name} repeats {rows} from earlier files"

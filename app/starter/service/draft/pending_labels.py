@@ -34,7 +34,7 @@ def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
         if group["time_count"] >= _MIN_ROWS and group["time_min"] > cutoff:
             yield (
                 f"Check: {name} is {group['label']!r} only in {group['time_count']:,} of the "
-                "newest rows. If that means that the outcome is not known yet, clear those cells, "
+                "newest rows. If this value means the outcome is not known yet, clear those cells, "
                 "and run init again."
             )
 

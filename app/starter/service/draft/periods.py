@@ -32,17 +32,19 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     """Computes the split boundaries, leaving ``gap`` µs between consecutive periods."""
     times = labeled_times(time, outcome)
     last = len(times) - 1
-    start, validate, test, end = (int(times[int(s * last)]) for s in (0.0, _VALIDATE, _TEST, 1.0))
+    start, validate, test, end = (
+        int(times[int(quantile * last)]) for quantile in (0.0, _VALIDATE, _TEST, 1.0)
+    )
     # With years or months, two quantiles may fall on the same time, and leave a part without rows.
     if len(distinct := np.unique(times)) > 2:
-        third = max(int(np.searchsorted(distinct, test)), 2)
-        second = min(max(int(np.searchsorted(distinct, validate)), 1), third - 1)
-        validate, test = int(distinct[second]), int(distinct[third])
+        test_index = max(int(np.searchsorted(distinct, test)), 2)
+        validation_index = min(max(int(np.searchsorted(distinct, validate)), 1), test_index - 1)
+        validate, test = int(distinct[validation_index]), int(distinct[test_index])
     step = DAY if end - start > 30 * DAY else SECOND
     if gap:
-        before = int(np.searchsorted(times, test // step * step - gap))
-        validate = int(times[max(0, before - 1 - int((_TEST - _VALIDATE) * last))])
-    return Periods(*(moment // step * step for moment in (start, validate, test, end + step)))
+        rows_before_gap = int(np.searchsorted(times, test // step * step - gap))
+        validate = int(times[max(0, rows_before_gap - 1 - int((_TEST - _VALIDATE) * last))])
+    return Periods(*(timestamp // step * step for timestamp in (start, validate, test, end + step)))
 
 
 def has_room_for_gap(time: Column, outcome: Outcome, gap: int) -> bool:

@@ -89,7 +89,7 @@ def with_period_end(table: Table, name: str, start: str, period: str, zone: str)
 
 
 def without_later_rows(table: Table, time: str, other: Table, other_time: str, join: Join) -> Table:
-    """Drops the rows that are later than their matching row in ``other``."""
+    """Drops rows whose timestamp is later than that of the matching row in ``other``."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
     limits = numbers(take(other.columns[other_time], rows))
     indices = np.flatnonzero(numbers(table.columns[time]) <= limits)
@@ -106,7 +106,7 @@ def counted_values(column: Column) -> list[str]:
 
 
 def summary_source_column(name: str, table: Table) -> str:
-    """Returns the source column of a summary column, or "" for the row count."""
+    """Returns the column that an aggregate was computed from, or "" for the row count."""
     return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
 
 

@@ -173,9 +173,9 @@ def _unused_option_notes(
 ) -> Iterator[str]:
     kinds = {data_file(path).kind for path in paths}
     if format.sheet is not None and "workbook" not in kinds:
-        yield "--sheet has no effect, because no file is a workbook."
+        yield "--sheet has no effect, because none of the files is a workbook."
     if format.encoding and not kinds & {"csv", "json"}:
-        yield "--encoding has no effect, because no file is a text file."
+        yield "--encoding has no effect, because none of the files is a text file."
     if format.dates and not any("time" in table.schema().values() for table in tables):
         yield "--dates has no effect, because no column is read as dates."
 
@@ -221,7 +221,7 @@ def _prompt_for_label(tables: Sequence[Table], ask: Ask) -> str:
     if answer := ask("Which column should be predicted?", columns):
         return answer
     raise BadInput(
-        "no column to predict was specified", f"Add --predict COLUMN: {', '.join(columns[:20])}."
+        "no target column was specified", f"Add --predict COLUMN: {', '.join(columns[:20])}."
     )
 
 
@@ -235,8 +235,8 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
     yield f"{word(outcome.column.name)}: {question(outcome)} Trained on {main.name}."
     if choices.time:
-        split = "" if choices.by else "; the newest rows test the model"
-        yield f"A row of {main.name} happens at {choices.time}{split}. --time names another column."
+        split = "" if choices.by else "; the newest rows are the test set"
+        yield f"The event time of {main.name} is {choices.time}{split}. Use --time to change it."
     yield from calendar_notes(main, choices.time)
     if choices.inputs:
         yield f"Requests supply {', '.join(choices.inputs)}."
@@ -244,10 +244,10 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
         keys = " and ".join(history.columns)
         same_table = [h for h in choices.histories if h.table.name == history.table.name]
         has_roles = sum(each.columns == history.columns for each in same_table) > 1
-        role = f", as its {' and '.join(history.keys)}" if has_roles else ""
+        role = f", joined on {' and '.join(history.keys)}" if has_roles else ""
         yield f"Features use the history of {history.table.name} for the same {keys}{role}."
     for facts in choices.facts:
-        features = ", ".join(facts.features) or "whether there is a row"
+        features = ", ".join(facts.features) or "the presence"
         when = f", as of {facts.time}" if facts.time else ""
         keys = " and ".join(facts.columns)
         yield f"Features include {features} of each {keys} from {facts.table.name}{when}."
@@ -255,7 +255,7 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
         yield (
-            f"To prepare later data, add files with only the new rows to {RAW}/TABLE/ and run: "
+            f"To add data later, put files with only the new rows in {RAW}/TABLE/ and run: "
             "python prepare.py"
         )
     for name, reason in choices.left_out.items():
@@ -281,10 +281,13 @@ def _reading_notes(tables: Sequence[Table]) -> Iterator[str]:
         if not table.is_complete:
             yield (
                 f"Only the first {table.rows:,} rows of {table.name} were examined. Check that "
-                "the keys, and any dates in model.py, also fit the others."
+                "the keys, and any dates in model.py, are also valid for the remaining rows."
             )
         if table.zone:
-            yield f"Times of {table.name} are read as {table.zone}: see times= in definitions.py."
+            yield (
+                f"Timestamps in {table.name} are read as {table.zone}: see times= in "
+                "definitions.py."
+            )
         yield from table.notes
         yield from file_name_notes(table)
         for name, reason in table.left_out.items():

@@ -1,4 +1,4 @@
-"""Warns about columns that change the meaning of others, such as a currency or weight."""
+"""Warns about columns that affect how other columns are interpreted, such as a currency."""
 
 from __future__ import annotations
 
@@ -72,23 +72,22 @@ def _matching_values(column: Column, pattern: str) -> list[str]:
 
 
 def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[str]:
-    prefix = f"Check: the numbers of {table.name} are used as they are, whatever its {column.name}"
+    prefix = f"Check: numbers in {table.name} are used as is, regardless of column {column.name}"
     is_named = _UNIT_NAME.search(column.name) and (column.dtype == "str" or is_named_id(column))
     if is_named or len(_matching_values(column, _UNIT)) >= max(2, column.distinct / 2):
         values = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         yield (
-            f"{prefix} is ({format_examples(values)}). If that is their unit, sums, means "
-            "and scores mix "
-            "units: convert them to a single unit, and run init again."
+            f"{prefix} ({format_examples(values)}). If that column specifies a unit, then sums, "
+            "means and scores mix units: convert the numbers to one unit, and run init again."
         )
     if is_main:  # the model sees the kind of its own row
         return
     for patterns in _DIRECTIONS:
         inflows, outflows = (_matching_values(column, pattern) for pattern in patterns)
         if inflows and outflows:
-            yield f"{prefix} is. For net sums, negate either {inflows[0]!r} or {outflows[0]!r}."
+            yield f"{prefix}. For net sums, negate either {inflows[0]!r} or {outflows[0]!r}."
     if void := _matching_values(column, _VOID):
-        yield f"{prefix} is. To exclude the {void[0]!r} rows, remove them from the file."
+        yield f"{prefix}. To exclude the {void[0]!r} rows, remove them from the file."
 
 
 def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterator[str]:
@@ -105,14 +104,14 @@ def _row_notes(main: Table, label: Column) -> Iterator[str]:
     for name, column in main.columns.items():
         if name != label.name and is_number(column) and _WEIGHT_NAME.fullmatch(name):
             yield (
-                f"Check: {name} may be a sample weight, but each row counts once "
+                f"Check: {name} may be a sample weight, but all rows are weighted equally "
                 "in training and in the score."
             )
-        is_mark = _CENSORED_NAME.fullmatch(name) and 1 < column.distinct <= 3
-        if is_mark and _is_quantity(label) and _SURVIVAL_NAME.fullmatch(label.name):
+        is_indicator = _CENSORED_NAME.fullmatch(name) and 1 < column.distinct <= 3
+        if is_indicator and _is_quantity(label) and _SURVIVAL_NAME.fullmatch(label.name):
             yield (
-                f"Check: if {name} says whether {label.name} is censored, predictions are too low: "
-                "training treats all its values as final."
+                f"Check: if {name} indicates that {label.name} is censored, predictions will be "
+                "too low, because training treats every label as final."
             )
 
 
@@ -129,9 +128,9 @@ def _future_name_notes(choices: Choices) -> Iterator[str]:
     ]
     if names:
         yield (
-            f"Check: judging by name, {format_examples(names)} may describe a time after "
-            f"{choices.time}. If so, "
-            "the score is too high: remove such features from definitions.py."
+            f"Check: judging by name, {format_examples(names)} may not be known until after "
+            f"{choices.time}. If so, the score is too high: remove such features from "
+            "definitions.py."
         )
 
 
@@ -146,5 +145,5 @@ def _counter_notes(history: History) -> Iterator[str]:
         if rises >= max(_MIN_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
             yield (
                 f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
-                "amount per period. To use that, add a column with the increments."
+                "amount per period. To aggregate by period, add a column with the increments."
             )

@@ -17,16 +17,19 @@ _TOLERANCE = 0.2
 """The allowed relative variation in period length, as between first business days."""
 
 
-def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
-    """Returns a leakage warning if rows may cover more than the ``period`` they are delayed."""
-    starts = _drop_rare_times(stamps.times)
+def regular_time_note(table: str, timestamps: Column, predictions: Column, period: str) -> str:
+    """Returns a leakage warning if timestamps seem to mark the start of an interval, or "".
+
+    ``period`` is the delay already applied to the rows. Only longer intervals cause a warning.
+    """
+    starts = _drop_rare_times(timestamps.times)
     if len(starts) < _MIN_TIMES:
         return ""
     gaps, delay = np.diff(starts), _DAYS[period] * DAY
     spacing = float(np.median(gaps))
     is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MIN_REGULAR_FRACTION
     if not is_regular or spacing < max(SECOND, (1 + _TOLERANCE) * delay):
-        return "" if period else _rounding_note(table, stamps, predictions)
+        return "" if period else _rounding_note(table, timestamps, predictions)
     ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
     if not ((ages > delay) & (ages < spacing)).any():
         return ""  # no prediction sees a row in the course of its period
@@ -35,24 +38,24 @@ def regular_time_note(table: str, stamps: Column, predictions: Column, period: s
     length = unit if count == 1 else f"{count} {unit}s"
     return (
         f"Check: {table} has rows about every {length}. If a row covers the period that starts "
-        f"at its {stamps.name}, the model sees the future and the score is too high: store the "
-        f"start of the next period in {stamps.name}, and run init again."
+        f"at its {timestamps.name}, the model sees the future and the score is too high: store the "
+        f"start of the next period in {timestamps.name}, and run init again."
     )
 
 
-def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
+def _rounding_note(table: str, timestamps: Column, predictions: Column) -> str:
     """Returns a warning if timestamps appear rounded, even when most periods have no row."""
     for length, size in _GRIDS.items():
-        offsets, counts = np.unique(stamps.times % size, return_counts=True)
-        if counts.max() >= max(_MIN_TIMES, _MIN_REGULAR_FRACTION * len(stamps.times)):
+        offsets, counts = np.unique(timestamps.times % size, return_counts=True)
+        if counts.max() >= max(_MIN_TIMES, _MIN_REGULAR_FRACTION * len(timestamps.times)):
             if (
                 predictions.times % size == offsets[counts.argmax()]
             ).mean() >= _MIN_REGULAR_FRACTION:
                 return ""
             return (
-                f"Check: {table}.{stamps.name} is rounded to {length}. If it is rounded down, "
+                f"Check: {table}.{timestamps.name} is rounded to {length}. If it is rounded down, "
                 "the model sees the future and the score is too high: store the start of the next "
-                f"period in {stamps.name}, and run init again."
+                f"period in {timestamps.name}, and run init again."
             )
     return ""
 

@@ -89,8 +89,8 @@ class _UnusableTable(Exception):
 class LinkedViews:
     """Builds views for linked tables and records why any table is unusable.
 
-    ``looked_up`` holds each fact's values for the evidence rows. Raises BadInput if a table that
-    may have an event time would be used without one.
+    ``looked_up`` contains each lookup feature's values for the sampled training rows. Raises
+    BadInput if a table with a possible event time column would be used without an event time.
     """
 
     def __init__(
@@ -122,9 +122,9 @@ class LinkedViews:
             if reasons.keys() == set(joins):
                 routes.unused[name] = reasons[joins[0]]
                 continue
-            for join, why in reasons.items():
+            for join, skip_reason in reasons.items():
                 keys = " and ".join(join.columns)
-                screening.note(f"The rows of {name} with the same {keys} are not read, as {why}.")
+                screening.note(f"Table {name} is not joined on {keys}, because {skip_reason}.")
         for name in routes.added_up:
             if routes.merged[name] not in routes.unused:
                 self._require_certain_time(name)
@@ -144,9 +144,9 @@ class LinkedViews:
                 yield facts
                 continue
             source, time = timed[table.name].table, timed[table.name].time
-            is_listed = self._matches(table, join) >= 0
-            is_hidden = is_listed & (self._prior_events(source, join, time).count() == 0)
-            if is_hidden.sum() <= _NEGLIGIBLE_FRACTION * is_listed.sum():
+            has_match = self._matches(table, join) >= 0
+            is_hidden = has_match & (self._prior_events(source, join, time).count() == 0)
+            if is_hidden.sum() <= _NEGLIGIBLE_FRACTION * has_match.sum():
                 yield facts
             elif table.is_complete:
                 copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
@@ -184,13 +184,13 @@ class LinkedViews:
         elif repeats := _count_duplicate_keys(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
-                f"{repeats:,} rows repeat one. Where they differ, the model reads only one: "
+                f"{repeats:,} rows have a duplicate key. The model reads only one row per key: "
                 "remove the incorrect rows from the file."
             )
             self._add_row(table, join, time)
         elif is_end_of_validity(time):
             raise _UnusableTable(
-                f"its rows have {time}, but no start. Add a column such as valid_from"
+                f"it has an end time ({time}) but no start time. Add a column such as valid_from"
             )
         elif time:
             self._add_events(table, join, time)
@@ -212,7 +212,7 @@ class LinkedViews:
             self._times.require_certain(self._routes.tables[name], is_main=False)
 
     def _keys(self, join: Join) -> list[Column]:
-        """Returns the join key columns for the evidence rows."""
+        """Returns the join key columns for the sampled training rows."""
         return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
 
     def _prior_events(self, table: Table, join: Join, time: str) -> PriorEvents:
@@ -220,11 +220,11 @@ class LinkedViews:
         return PriorEvents(self._keys(join), self._moments, events, table.columns[time])
 
     def _matches(self, table: Table, join: Join) -> Ints:
-        """Returns the matching row index in ``table`` for each evidence row, or -1."""
+        """Returns the matching row index in ``table`` for each sampled training row, or -1."""
         return matching_rows(self._keys(join), columns_of(table, join.other_columns))
 
     def _late_fraction(self, times: Column) -> float:
-        """Returns the fraction of looked-up times that are later than the prediction time."""
+        """Returns the fraction of joined timestamps that are later than the prediction time."""
         if not self._time:
             return 0.0
         return fraction_later(times, take(self._main.columns[self._time], self._evidence.rows))
@@ -240,21 +240,21 @@ class LinkedViews:
             self._require_written_before(table, join, time)
         elif is_main_key and self._time and not time:
             for name, reason in self._values_after_outcome(table, join):
-                reason = f"{reason}, so it seems to be written afterwards"
+                reason = f"{reason}, so it seems to be recorded after the outcome"
                 self._screening.suspect(table.name, name, reason)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
-        late = {c.name: self._late_fraction(take(c, rows)) for c in times}
-        if not time or late[time] <= _NEGLIGIBLE_FRACTION or is_update_time(time):
-            for name in (n for n in late if is_update_time(n) or n == default_time):
-                if late[name] > _NEGLIGIBLE_FRACTION:
+        late_fractions = {c.name: self._late_fraction(take(c, rows)) for c in times}
+        if not time or late_fractions[time] <= _NEGLIGIBLE_FRACTION or is_update_time(time):
+            for name in (n for n in late_fractions if is_update_time(n) or n == default_time):
+                if late_fractions[name] > _NEGLIGIBLE_FRACTION:
                     self._screening.note(
                         f"Check: {table.name} has only current values, and its {name} is later "
-                        f"than {self._time} in {late[name]:.0%} of the rows. If values have "
-                        "changed since, the score is too high."
+                        f"than {self._time} in {late_fractions[name]:.0%} of the rows. If values "
+                        "have changed since, the score is too high."
                     )
             time = ""
         else:
-            del late[time]
+            del late_fractions[time]
             if is_main_key:
                 table, time = self._shift_to_period_end(table, join, time)
             rows = self._prior_events(table, join, time).latest()
@@ -262,19 +262,22 @@ class LinkedViews:
             if not is_main_key:
                 self._require_not_final(rows >= 0, table, time)
         reasons = {
-            n: late_time_reason(n, self._time) for n in late if late[n] > _NEGLIGIBLE_FRACTION
+            n: late_time_reason(n, self._time)
+            for n in late_fractions
+            if late_fractions[n] > _NEGLIGIBLE_FRACTION
         }
-        for later in [*reasons]:
-            flags = null_indicator_columns(table, table.columns[later])
+        for late_column in [*reasons]:
+            flags = null_indicator_columns(table, table.columns[late_column])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
                 reason = (
-                    f"it shows whether there is a {later}, which is often later than {self._time}"
+                    f"it reveals whether {late_column} is set, which often happens after "
+                    f"{self._time}"
                 )
                 reasons.setdefault(name, reason)
-            if is_latest(later):
-                event = later.rpartition("_")[0]
+            if is_latest(late_column):
+                event = late_column.rpartition("_")[0]
                 for name in (n for n in table.columns if "_" in event and n.startswith(event)):
-                    reasons.setdefault(name, f"it changes with {later}")
+                    reasons.setdefault(name, f"it changes with {late_column}")
         self._add_facts(table, join, time, rows, reasons)
         if not time:
             self._note_totals(self.facts[-1])
@@ -310,7 +313,10 @@ class LinkedViews:
         return bool(is_last[has_several_days].sum() > 0.8 * has_several_days.sum())
 
     def _require_not_final(self, has_happened: Mask, table: Table, time: str) -> None:
-        """Rejects a table if a class stops occurring after its time, as with a last return."""
+        """Rejects a table if some class almost never occurs after the table's timestamp.
+
+        Such a timestamp leaks the label. An example is the date of a customer's last return.
+        """
         outcome = self._evidence.outcome
         if outcome.answer == "value":
             return
@@ -324,8 +330,8 @@ class LinkedViews:
         ).any():
             self._reject_unless_kept(
                 table,
-                f"one value of {outcome.column.name} rarely occurs after its {time}, so that time "
-                "seems to be set afterwards",
+                f"one class of {outcome.column.name} rarely occurs after its {time}, so that "
+                "timestamp seems to depend on the outcome",
             )
 
     def _is_simultaneous(self, table: Table, join: Join, time: str) -> bool:
@@ -334,8 +340,8 @@ class LinkedViews:
             return False
         has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
         past = self._prior_events(table, join, time)
-        same = past.count(-DAY + 1 if has_dates else 0, 1)
-        return bool(same.sum() > 0.5 * past.count(end=np.inf).sum())
+        simultaneous_counts = past.count(-DAY + 1 if has_dates else 0, 1)
+        return bool(simultaneous_counts.sum() > 0.5 * past.count(end=np.inf).sum())
 
     def _values_after_outcome(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
         """Yields (column, reason) for each running total that already includes the label.
@@ -361,7 +367,7 @@ class LinkedViews:
                         column.name,
                         (
                             f"the change in {column.name} since the previous row with the same "
-                            f"{entity.name} follows {self._evidence.outcome.column.name}"
+                            f"{entity.name} correlates with {self._evidence.outcome.column.name}"
                         ),
                     )
                     break
@@ -375,12 +381,13 @@ class LinkedViews:
             self._reject_unless_kept(table, reason)
             return
         self._screening.note(
-            f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "
-            "later. If they describe the state afterwards, the score is too high."
+            f"Check: rows of {table.name} are assumed to be known at {self._time}, because their "
+            f"{time} is not later. If they describe the state after the event, the score is "
+            "too high."
         )
 
     def _note_totals(self, facts: Facts) -> None:
-        """Warns about totals computed at export time, which may include the predicted row."""
+        """Warns about totals computed at export time, which may include the row being scored."""
         table, screening = facts.table, self._screening
         totals = [
             screening.label(table.name, name)
@@ -390,7 +397,7 @@ class LinkedViews:
         ]
         if totals:
             screening.note(
-                f"Check: {table.name} has only current values, and these look like totals: "
+                f"Check: {table.name} has only current values, and these columns look like totals: "
                 f"{', '.join(totals)}. If they include the outcome or later rows of "
                 f"{self._main.name}, the score is too high: remove them from definitions.py."
             )
@@ -403,7 +410,7 @@ class LinkedViews:
         for name, column in table.columns.items():
             if name in reasons and column.dtype != "time":
                 reasons[name] = (
-                    "it shows whether the period has ended. If it is known from its start, add "
+                    "it reveals whether the period has ended. If it is known in advance, add "
                     f"--keep {self._screening.label(table.name, name)}"
                 )
             if (
@@ -415,8 +422,8 @@ class LinkedViews:
         for note in version_conflict_notes(table, join.other_columns, validity):
             self._screening.note(note)
         ends = numbers(take(table.columns[validity.end], rows))
-        moments = self._moments if self._time else SystemClock().now()
-        self._screening.note(expiry_note(table.name, validity.end, moments - ends))
+        timestamps = self._moments if self._time else SystemClock().now()
+        self._screening.note(expiry_note(table.name, validity.end, timestamps - ends))
         self._note_missing_time(table)
 
     def _add_summary(self, table: Table, join: Join, time: str = "") -> None:
@@ -425,13 +432,15 @@ class LinkedViews:
             raise _UnusableTable(TOO_LARGE)
         keys = join.other_columns
         names = self._without_factors(table, join, self._routes.values(table.name))
-        counted = table
+        included_rows = table
         if time:
-            upward = Join(keys, join.columns)
-            counted = without_later_rows(table, time, self._main, self._time, upward)
-        totals = summary(counted, keys, names)
-        earlier = self._summaries.get((table.name, keys))  # for another link to the same key
-        totals = earlier or replace(totals, name=unused_name(totals.name, self._routes.tables))
+            parent_join = Join(keys, join.columns)
+            included_rows = without_later_rows(table, time, self._main, self._time, parent_join)
+        totals = summary(included_rows, keys, names)
+        cached_summary = self._summaries.get((table.name, keys))  # for another link to the same key
+        totals = cached_summary or replace(
+            totals, name=unused_name(totals.name, self._routes.tables)
+        )
         self._summaries[table.name, keys] = totals
         self._routes.tables[totals.name] = totals
         for name in totals.columns:
@@ -439,7 +448,7 @@ class LinkedViews:
             self._routes.origins[totals.name, name] = self._routes.origins.get(origin, origin)
         self._add_facts(totals, join, "", self._matches(totals, join), {}, source=table)
         self._routes.merged[table.name] = totals.name
-        change = f"adds up the rows of {table.name} for each {' and '.join(keys)}"
+        change = f"aggregates the rows of {table.name} by {' and '.join(keys)}"
         self._routes.changes[totals.name] = [change]
 
     def _without_factors(self, table: Table, join: Join, names: Sequence[str]) -> list[str]:
@@ -472,18 +481,21 @@ class LinkedViews:
         reasons: Mapping[str, str],
         source: Table | None = None,
     ) -> None:
-        """Adds the columns that do not leak. ``rows`` maps evidence rows to rows of ``table``.
+        """Adds a lookup view with the table's leak-free columns.
 
-        ``reasons`` rule out some columns. ``source`` is the table that ``table`` summarizes.
+        Args:
+            rows: The matching row index in ``table`` for each sampled training row.
+            reasons: Maps each column to exclude to the reason for excluding it.
+            source: The original table, if ``table`` is an aggregate.
         """
-        screening, is_listed = self._screening, rows >= 0
-        if not is_listed.any():
+        screening, has_match = self._screening, rows >= 0
+        if not has_match.any():
             raise _UnusableTable(_no_match_reason(join))
-        self._check_presence_leak(is_listed, source or table)
-        if not (time or source) and self._evidence.implies_outcome(~is_listed):
+        self._check_presence_leak(has_match, source or table)
+        if not (time or source) and self._evidence.implies_outcome(~has_match):
             name = self._evidence.outcome.column.name  # as when former customers are deleted
             self._reject_unless_kept(
-                table, f"nearly all rows with no match in it have the same {name}"
+                table, f"nearly all rows with no match in this table have the same {name}"
             )
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
@@ -492,7 +504,7 @@ class LinkedViews:
             if not take(table.columns[name], rows).known:
                 reason = f"it is empty for all rows of {self._main.name}"
             elif table.columns[name].dtype == "time" and not self._time:
-                reason = f"{self._main.name} has no time to compare it with"
+                reason = f"{self._main.name} has no event time to compare it with"
             else:
                 continue
             names.remove(name)
@@ -515,10 +527,8 @@ class LinkedViews:
         # If one total of a column is a leak, its other totals are left out with it.
         safe -= {n for n in safe - forced if screening.label(table.name, n) in screening.suspects}
         values = {name: take(table.columns[name], rows) for name in names if name in safe}
-        if not values and is_listed.mean() > _NEARLY_ALL:
-            raise _UnusableTable(
-                "it has only keys, names, constants and columns that were left out"
-            )
+        if not values and has_match.mean() > _NEARLY_ALL:
+            raise _UnusableTable("it contains only keys, names, constants and excluded columns")
         categories = [name for name in values if name in ids and values[name].dtype == "int"]
         self.looked_up |= {(len(self.facts), n): c for n, c in values.items() if n not in ids}
         self.facts.append(
@@ -526,10 +536,10 @@ class LinkedViews:
         )
         if not time:
             name = screening.origin(table.name, join.other_columns[0])[0]
-            screening.note(self._evidence.presence_warning(name, is_listed))
-        if is_listed.mean() < _NEARLY_ALL and not source and table.is_complete:
+            screening.note(self._evidence.presence_warning(name, has_match))
+        if has_match.mean() < _NEARLY_ALL and not source and table.is_complete:
             screening.note(
-                f"{table.name} has a row for {is_listed.mean():.0%} of the labeled rows of "
+                f"{table.name} has a row for {has_match.mean():.0%} of the labeled rows of "
                 f"{self._main.name}; for the others, its features are empty."
             )
 
@@ -578,10 +588,10 @@ class LinkedViews:
                 yield column.name
 
     def _leak_threshold(self, *, is_earlier: bool) -> float:
-        """Returns the leak threshold.
+        """Returns the score above which a feature is considered a leak.
 
-        It is higher for earlier values in regression, since a list price or a previous reading can
-        legitimately explain nearly all of the label.
+        The threshold is higher for earlier values in regression, since a list price or a previous
+        reading can legitimately explain nearly all of the label's variance.
         """
         is_quantity = self._evidence.outcome.answer == "value"
         return _NEAR_PERFECT_FIT if is_earlier and is_quantity else LEAK_THRESHOLD
@@ -591,9 +601,9 @@ class LinkedViews:
         is_main_key = bool(self._time) and is_unique(self._main, join.columns)
         has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
         # With dates only, same-day rows count as line items only if nearly every row has some.
-        is_usual = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
+        has_same_day_rows = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
         if is_main_key and (
-            has_same_time or (is_usual and self._is_simultaneous(table, join, time))
+            has_same_time or (has_same_day_rows and self._is_simultaneous(table, join, time))
         ):
             # Rows of the same moment are parts of the row itself, such as the lines of an order.
             self._require_written_before(table, join, time)
@@ -607,11 +617,15 @@ class LinkedViews:
         limit = self._leak_threshold(is_earlier=bool(self._time))
         if (score := self._evidence.explained(past.count())) > limit:
             self._reject_unless_kept(
-                table, f"the number of its rows explains {score:.0%} of the outcome"
+                table, f"its row count per key explains {score:.0%} of the outcome"
             )
-        chosen = self._select_aggregates(table, latest_flags(table, keys, time), past, limit)
+        selected_columns = self._select_aggregates(
+            table, latest_flags(table, keys, time), past, limit
+        )
         if self._time:
-            self._screening.note(recent_row_note(table.name, chosen, past, self._evidence))
+            self._screening.note(
+                recent_row_note(table.name, selected_columns, past, self._evidence)
+            )
         self.histories.append(
             History(
                 keys,
@@ -619,8 +633,10 @@ class LinkedViews:
                 table,
                 time,
                 windows=self._windows(table, join, time),
-                numbers=[column.name for column in chosen if column.dtype != "str"],
-                categories={c.name: counted_values(c) for c in chosen if c.dtype == "str"},
+                numbers=[column.name for column in selected_columns if column.dtype != "str"],
+                categories={
+                    c.name: counted_values(c) for c in selected_columns if c.dtype == "str"
+                },
             )
         )
         self._note_missing_time(table)
@@ -637,7 +653,7 @@ class LinkedViews:
                 hint = f"If it is a quantity, add --keep {table.name}.{column.name}"
                 self._screening.leave_out(table.name, column.name, f"it is part of a date. {hint}")
                 continue
-            reason = "it marks the newest row, which reveals that no other will follow"
+            reason = "it marks the newest row, which reveals that no later row exists"
             if column.name in flags and self._screening.suspect(table.name, column.name, reason):
                 continue
             parts = [numbers(_equals(column, text)) for text in counted_values(column)]
@@ -663,8 +679,8 @@ class LinkedViews:
         if not self._time:
             return []
         times = table.columns[time]
-        usual = default_window(times, count_groups(key_codes(table, join.other_columns)))
-        return list(dict.fromkeys([usual, *fitting_windows(times)[:3]]))
+        default = default_window(times, count_groups(key_codes(table, join.other_columns)))
+        return list(dict.fromkeys([default, *fitting_windows(times)[:3]]))
 
     def _reveals_same_day(self, past: PriorEvents, times: Column) -> bool:
         """Checks whether date-only rows leak an outcome from later the same day."""
@@ -705,15 +721,15 @@ class LinkedViews:
             for each in self._routes.joins[table.name]
         ):
             return table, time  # no prediction is made during a period
-        reason = f"{time} does not say whether a row came before {self._time} in the same {period}"
+        reason = f"{time} is too coarse to compare with {self._time} within the same {period}"
         hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
         if not table.is_complete:
             raise _UnusableTable(f"{reason}. {hint}")
         self._routes.changes.setdefault(table.name, []).append(
-            f"has {name}, the end of the {period}, because {reason}"
+            f"adds column {name} (the end of the {period}), because {reason}"
         )
         row = f"A row of {table.name}{' without a time of day' if is_mixed else ''}"
-        self._screening.note(f"{row} counts once its {period} has ended. {hint}.")
+        self._screening.note(f"{row} is used only after its {period} has ended. {hint}.")
         return delayed, name
 
     def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
@@ -726,14 +742,14 @@ class LinkedViews:
                 f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
             )
 
-    def _check_presence_leak(self, is_listed: Mask, table: Table) -> None:
+    def _check_presence_leak(self, has_match: Mask, table: Table) -> None:
         """Rejects a table whose rows exist because of the outcome, such as refunds."""
-        score = self._evidence.explained(is_listed.astype(np.float64))
+        score = self._evidence.explained(has_match.astype(np.float64))
         if score > LEAK_THRESHOLD:
             self._reject_unless_kept(
-                table, f"having a row in it explains {score:.0%} of the outcome"
+                table, f"the presence of a matching row explains {score:.0%} of the outcome"
             )
-        elif self._evidence.implies_outcome(is_listed):
+        elif self._evidence.implies_outcome(has_match):
             name = self._evidence.outcome.column.name
             self._reject_unless_kept(table, f"it only has rows for one value of {name}")
 
@@ -744,9 +760,9 @@ class LinkedViews:
     def _note_missing_time(self, table: Table) -> None:
         if not self._time:
             self._screening.note(
-                f"Check: {self._main.name} has no time, so all rows of {table.name} count. If "
-                "some came after the outcome, the score is too high: remove them, or add a column "
-                "with each row's prediction time."
+                f"Check: {self._main.name} has no event time, so all rows of {table.name} are "
+                "used. If some were recorded after the outcome, the score is too high: remove "
+                "them, or add a column with each row's prediction time."
             )
 
 
@@ -770,7 +786,7 @@ def _count_duplicate_keys(table: Table, keys: Sequence[str], time: str) -> int:
 
 
 def _no_match_reason(join: Join) -> str:
-    return f"it does not match the {' and '.join(join.columns)} of any row with a known outcome"
+    return f"it does not match the {' and '.join(join.columns)} of any labeled row"
 
 
 def _equals(column: Column, text: str) -> Column:

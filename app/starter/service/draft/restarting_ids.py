@@ -62,7 +62,7 @@ def with_ids_per_file(
             )
             by_name[owner.name] = by_name[owner.name].with_note(
                 f"{key[1]} restarts in each file of {owner.name}, so it is formatted as "
-                f"{example}, also in requests.{undo}"
+                f"{example}. Use this format in requests too.{undo}"
             )
     return list(by_name.values())
 

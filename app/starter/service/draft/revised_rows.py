@@ -18,7 +18,7 @@ _MAX_CHANGED_COLUMNS = 2
 
 
 def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
-    """Warns about the first apparent row id for which some rows have several versions."""
+    """Warns if rows share an id but have different values. Reports at most one id column."""
     time = event_time(table)
     ids = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
     has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in ids)
@@ -36,9 +36,9 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
         count, changed = _count_revisions(rows, codes)
         if count and (is_primary or len(changed) <= _MAX_CHANGED_COLUMNS):
             yield (
-                f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
-                f"{f' and {time}' if time else ''} of another row, but differ in "
-                f"{', '.join(changed[:3])}. All of them count. If they are versions of one row, "
+                f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the same "
+                f"{column.name}{f' and {time}' if time else ''} as another row, but differ in "
+                f"{', '.join(changed[:3])}. All rows are used. If they are versions of one row, "
                 "counts, sums and the score are wrong: remove the outdated rows from the file."
             )
             return

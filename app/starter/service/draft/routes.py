@@ -29,7 +29,7 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.unread_times import is_like_short_times
 
 _MIN_MATCH_RATE = 0.5
-TOO_LARGE = "it is too large to prepare here: join or aggregate its rows in your database first"
+TOO_LARGE = "it is too large for init to prepare: join or aggregate it in your database first"
 
 
 @dataclass(slots=True)
@@ -46,7 +46,7 @@ class Routes:
         unused: The reason why each unusable table was skipped.
         previous: Each table's predecessor on its join path.
         followed: The joined column pairs, nearer column first.
-        added_up: Distant untimed tables whose totals were merged into another table.
+        added_up: Indirectly linked tables with no event time, aggregated into another table.
         kept: Columns that the user wants as features, even if named like ids.
         steps: Each table's joins with its predecessor.
         further: Additional lookups of tables that another path also reaches.
@@ -155,7 +155,7 @@ def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
 
 
 def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
-    """Merges the farthest tables first, so that their columns are passed on."""
+    """Merges linked tables, farthest first, so columns propagate toward the main table."""
     started: set[str] = set()
     finished: set[str] = set()
 
@@ -205,8 +205,8 @@ def _follow(routes: Routes, link: Link, links: Links) -> None:
 def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
     """Maps each linked table to its predecessor, in traversal order.
 
-    A link with ``main`` comes first, then one that the user named. A link that repeats on both
-    sides, as between the customers and the stock of a shop, is the last resort.
+    Direct links to ``main`` are preferred, followed by user-specified links. Many-to-many links,
+    such as between a shop's customers and its stock, are the last resort.
     """
     depths, previous = {main: 0}, dict[str, str]()
 
@@ -289,7 +289,7 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
         if _add_columns(routes, name, into, join, prefix, is_lookup=is_lookup):
             routes.merged[name] = into
     if name not in routes.merged:
-        routes.unused[name] = "it has only keys, names and times"
+        routes.unused[name] = "it contains only keys, names and timestamps"
     elif not is_lookup:
         routes.added_up.append(name)
 
@@ -311,16 +311,16 @@ def _add_columns(
         routes.origins[into, new] = routes.origins.get(origin, origin)
     if added:
         routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
-        routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
+        routes.changes.setdefault(into, []).append(f"includes {', '.join(added)} from {name}")
     return bool(added)
 
 
 def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
-    """Copies the parent's keys into a table, plus the parent's time if the table has none."""
+    """Copies the parent's keys into a table, and its event time if the table has none."""
     parent_table, table = routes.tables[parent], routes.tables[name]
     joins = [join for join in joins if is_unique(parent_table, join.columns)]
     if parent in routes.unused:
-        routes.unused[name] = f"it is reached through {parent}, which is not used"
+        routes.unused[name] = f"it is linked through table {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
         routes.unused[name] = _duplicate_key_reason(
@@ -331,17 +331,19 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
         routes.unused[name] = TOO_LARGE
         return
     for join in joins:
-        upward = Join(join.other_columns, join.columns)
+        parent_join = Join(join.other_columns, join.columns)
         prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
         inherited = [key for route in routes.joins[parent] for key in route.other_columns]
         is_history = not all(is_unique(parent_table, r.other_columns) for r in routes.joins[parent])
         if is_history and not time_of_events(table) and (time := time_of_events(parent_table)):
             inherited.append(time)
         copies = _inherited_names(inherited, prefix, table)
-        table = with_lookups(table, parent_table, upward, {new: old for old, new in copies.items()})
+        table = with_lookups(
+            table, parent_table, parent_join, {new: old for old, new in copies.items()}
+        )
         routes.ids |= {(name, new) for new in copies.values()}
         routes.changes.setdefault(name, []).append(
-            f"has {', '.join(copies.values())} from {parent}"
+            f"includes {', '.join(copies.values())} from {parent}"
         )
         routes.joins.setdefault(name, []).extend(
             Join(route.columns, tuple(copies[key] for key in route.other_columns))
@@ -354,8 +356,8 @@ def _inherited_names(names: Sequence[str], prefix: str, table: Table) -> Mapping
     """Maps parent column names to unused names in ``table``."""
     copies: dict[str, str] = {}
     for name in dict.fromkeys(names):
-        is_clear = name not in table.columns and subject(name)
-        new = name if is_clear else f"{prefix}_{name}"
+        is_unambiguous = name not in table.columns and subject(name)
+        new = name if is_unambiguous else f"{prefix}_{name}"
         copies[name] = unused_name(new, {*table.columns, *copies.values()})
     return copies
 
@@ -366,11 +368,11 @@ def _duplicate_key_reason(table: Table, join: Join) -> str:
     if not 0 < repeats <= table.rows / 10:
         return ""
     keys = " and ".join(join.other_columns)
-    return f"its {keys} is repeated or empty in {repeats:,} of its rows. Keep one row for each"
+    return f"key {keys} is duplicated or empty in {repeats:,} of its rows. Keep one row per key"
 
 
 def _many_to_many_reason(name: str, through: str) -> str:
     return (
-        f"it is reached through {through}, and a row there has many rows in {name} that other "
-        "rows share. Add its key to the table that contains the target column"
+        f"it is linked through table {through}, which has a many-to-many relationship with "
+        f"{name}. Add its key to the table that contains the target column"
     )

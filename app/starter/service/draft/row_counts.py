@@ -26,7 +26,7 @@ def incomplete_row_notes(table: Table, required: Sequence[str], effect: str) -> 
         if is_missing.any():
             counts.append(f"{is_missing.sum():,} without {name}")
     if counts:
-        yield f"{effect}, of the {table.rows:,} rows of {table.name}: {', '.join(counts)}."
+        yield f"{effect}, out of {table.rows:,} rows in {table.name}: {', '.join(counts)}."
 
 
 def gap_note(time: Column, outcome: Outcome, gap: int) -> str:
@@ -34,7 +34,7 @@ def gap_note(time: Column, outcome: Outcome, gap: int) -> str:
     periods, times = find_periods(time, outcome, gap), labeled_times(time, outcome)
     starts = np.array([periods.validate, periods.test])
     count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
-    return f"Excluded from training: {count:,} rows in the gaps of the split (GAP in model.py)."
+    return f"Excluded from training: {count:,} rows in the gaps between splits (GAP in model.py)."
 
 
 def join_notes(
@@ -55,7 +55,7 @@ def join_notes(
         note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
         if not set(join.pairs) & set(links.named_between(near.name, name)):
             if _is_named_after_prefix(near_keys[-1].name, name, far_keys[-1].name):
-                note += f" Check: {name} may have ids of its own, which only match by chance."
+                note += f" Check: the ids in {name} may be unrelated and only match by chance."
             # Unlinking the column that others refer to would remove their links as well.
             is_lookup = all(column.is_unique for column in far_keys)
             is_lookup = is_lookup and not _is_shared(near.name, near_keys[-1].name, routes)
@@ -67,8 +67,8 @@ def join_notes(
     for link in routes.unfollowed:
         if link.tables.isdisjoint(unused):
             yield (
-                f"Not followed: the link {link}, because both tables are already reached in "
-                "another way. To use it, join them in your export."
+                f"Not followed: the link {link}, because both tables are already connected by "
+                "other links. To use this link, join the tables before you export them."
             )
 
 

@@ -38,10 +38,12 @@ def without_running_outcomes(
     keys += [tuple(groups[:2]), ()]
     outcomes = screening.evidence.outcome.numbers()
     matches = sorted(_find_matches(table, candidates, time, keys, outcomes), reverse=True)
-    for name, (misfit, key) in {name: (misfit, key) for misfit, name, key in matches}.items():
-        same = f" for the same {' and '.join(key)}" if key else ""
-        description = f"a running mean or sum of {label}{same} that includes the row to predict"
-        if misfit > _EXCLUDE_THRESHOLD:
+    for name, (fit_error, key) in {
+        name: (fit_error, key) for fit_error, name, key in matches
+    }.items():
+        key_clause = f" for the same {' and '.join(key)}" if key else ""
+        description = f"a running mean or sum of {label}{key_clause} that includes the current row"
+        if fit_error > _EXCLUDE_THRESHOLD:
             fix = "If so, the score is too high: compute it from earlier rows only."
             screening.warn(table.name, name, f"Check: {name} may be {description}. {fix}")
         elif screening.suspect(table.name, name, f"it seems to be {description}"):
@@ -52,7 +54,7 @@ def without_running_outcomes(
 def _find_matches(
     table: Table, names: Sequence[str], time: str, keys: Sequence[tuple[str, ...]], outcomes: Floats
 ) -> Iterator[tuple[float, str, tuple[str, ...]]]:
-    """Yields (misfit, column, key) for each column that resembles a running aggregate."""
+    """Yields (fit error, column, key) for each column that resembles a running aggregate."""
     columns = [c for c in (table.columns[n] for n in names) if is_number(c) and c.distinct > 2]
     times = numbers(table.columns[time]) if time else np.zeros(table.rows)
     labeled = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
@@ -65,13 +67,13 @@ def _find_matches(
         for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeats) else ():
             aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
-                misfit = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
-                if misfit < _WARN_THRESHOLD:
-                    yield misfit, column.name, key
+                fit_error = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
+                if fit_error < _WARN_THRESHOLD:
+                    yield fit_error, column.name, key
 
 
 def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
-    """Yields common rolling and cumulative label aggregates. Rows must be in key, time order."""
+    """Yields rolling and cumulative label aggregates. Rows must be sorted by key, then time."""
     ends = np.arange(len(labels)) + 1
     first, last = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
     spans = [(ends - length, ends) for length in _LENGTHS]
@@ -93,28 +95,35 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
 
 
 def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
-    """Returns the closest aggregate's misfit, or 1 if a leak-free baseline fits about as well."""
+    """Returns the lowest fit error of any aggregate, or 1 if a leak-free baseline is similar."""
     rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
     if np.count_nonzero(values[rows] - values[rows - 1]) < _MIN_CHANGES:
         return 1.0
-    close = aggregates[:, _residual_variance(values[rows], aggregates[rows]) < _WARN_THRESHOLD]
-    if not close.size:
+    close_aggregates = aggregates[
+        :, _residual_variance(values[rows], aggregates[rows]) < _WARN_THRESHOLD
+    ]
+    if not close_aggregates.size:
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.
-    baselines = np.column_stack([labels, np.roll(labels, 1), np.roll(close, 1, axis=0)])
-    best = _misfit(values, close, rows)
+    baselines = np.column_stack([labels, np.roll(labels, 1), np.roll(close_aggregates, 1, axis=0)])
+    best = _misfit(values, close_aggregates, rows)
     return best if 2 * best + 1e-9 < _misfit(values, baselines, rows) else 1.0
 
 
-def _misfit(values: Floats, guesses: Floats, rows: Ints) -> float:
-    """Returns the best misfit over both levels and changes; levels alone match too easily."""
-    changes = _residual_variance(values[rows] - values[rows - 1], guesses[rows] - guesses[rows - 1])
-    return float(np.maximum(changes, _residual_variance(values[rows], guesses[rows])).min())
+def _misfit(values: Floats, candidates: Floats, rows: Ints) -> float:
+    """Returns the lowest fit error (1 - r²) between ``values`` and any candidate column.
+
+    Both the values and their first differences must fit, since trends alone correlate too easily.
+    """
+    changes = _residual_variance(
+        values[rows] - values[rows - 1], candidates[rows] - candidates[rows - 1]
+    )
+    return float(np.maximum(changes, _residual_variance(values[rows], candidates[rows])).min())
 
 
-def _residual_variance(values: Floats, guesses: Floats) -> Floats:
-    """Returns 1 - r² between ``values`` and each column of ``guesses``."""
-    values, guesses = values - values.mean(), guesses - guesses.mean(axis=0)
-    scales = (values @ values) * np.einsum("ij,ij->j", guesses, guesses)
-    products = np.einsum("i,ij->j", values, guesses)
+def _residual_variance(values: Floats, candidates: Floats) -> Floats:
+    """Returns 1 - r² between ``values`` and each column of ``candidates``."""
+    values, candidates = values - values.mean(), candidates - candidates.mean(axis=0)
+    scales = (values @ values) * np.einsum("ij,ij->j", candidates, candidates)
+    products = np.einsum("i,ij->j", values, candidates)
     return np.asarray(1 - products**2 / np.where(scales > 0, scales, np.inf))

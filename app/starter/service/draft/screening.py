@@ -45,7 +45,7 @@ class Screening:
         return self.origin(table, name) in self._kept
 
     def keeps_table(self, table: str, reason: str) -> bool:
-        """Checks whether the user keeps a possibly leaky table, prompting if necessary."""
+        """Checks whether the user chose to keep a possibly leaky table, prompting if needed."""
         if (table, "") not in self._kept and self._confirms(table, reason):
             self._kept.add((table, ""))
         return (table, "") in self._kept
@@ -79,7 +79,7 @@ class Screening:
     def computed_from_outcome(self, key: Sequence[str]) -> str:
         """Returns the reason for excluding a column that is a total or mean of the label."""
         name = self.evidence.outcome.column.name
-        return f"it seems to be computed from {name} of all rows with the same {' and '.join(key)}"
+        return f"it seems to be computed from {name} across rows with the same {' and '.join(key)}"
 
     def note(self, text: str) -> None:
         """Adds a note to the report, ignoring empty and duplicate notes."""

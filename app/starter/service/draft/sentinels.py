@@ -38,7 +38,7 @@ def sentinel_notes(table: Table) -> Iterator[str]:
                 f"Check: {column.name} of {table.name} is "
                 f"{' or '.join(f'{value:.12g}' for value in distinct[is_sentinel])} in "
                 f"{counts[is_sentinel].sum():,} rows, and otherwise between {rest[0]:.12g} and "
-                f"{rest[-1]:.12g}. It is used as a number. If it means that the value is missing, "
+                f"{rest[-1]:.12g}. This is treated as a valid number. If it marks missing data, "
                 "clear those cells and run init again."
             )
 
@@ -62,6 +62,6 @@ def early_time_notes(table: Table, time: str) -> Iterator[str]:
         return
     yield (
         f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "
-        f"before all its other times in {counts[0]:,} of {table.rows:,} rows. If that is a "
+        f"before all other timestamps in {counts[0]:,} of {table.rows:,} rows. If that is a "
         "placeholder, clear those cells and run init again."
     )

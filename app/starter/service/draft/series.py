@@ -47,11 +47,13 @@ def series_key(
     )
     names = names[:_MAX_CANDIDATES]
     values = {name: take(table.columns[name], rows).values for name in names}
-    stable: dict[tuple[str, ...], tuple[float, int]] = {}
-    doubtful: dict[tuple[str, ...], int] = {}
+    stable_keys: dict[tuple[str, ...], tuple[float, int]] = {}
+    uncertain_keys: dict[tuple[str, ...], int] = {}
     for size in range(1, _MAX_KEYS + 1):
         for key in itertools.combinations(names, size):
-            if any(uniqueness == 1 and set(k) < set(key) for k, (uniqueness, _) in stable.items()):
+            if any(
+                uniqueness == 1 and set(k) < set(key) for k, (uniqueness, _) in stable_keys.items()
+            ):
                 continue
             uniqueness = count_groups(group_codes([timestamps, *(values[n] for n in key)])) / len(
                 rows
@@ -60,35 +62,37 @@ def series_key(
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
                 if is_named or count <= min(_MAX_TURNOVER * max_active, len(rows) / 2):
-                    stable[key] = uniqueness, count
+                    stable_keys[key] = uniqueness, count
                 else:
-                    doubtful[key] = count
-    if stable:
+                    uncertain_keys[key] = count
+    if stable_keys:
         # A few duplicate rows are no reason to add a column that happens to tell some apart.
-        min_count = min(count for _, count in stable.values())
-        close = [
+        min_count = min(count for _, count in stable_keys.values())
+        finalists = [
             key
-            for key, (_, count) in stable.items()
+            for key, (_, count) in stable_keys.items()
             if count <= 1.5 * min_count or set(key) <= set(ids)
         ]
-        best = min(close, key=lambda key: (-stable[key][0], stable[key][1]))
+        best = min(finalists, key=lambda key: (-stable_keys[key][0], stable_keys[key][1]))
         return tuple(name for name in table.columns if name in best)
-    guesses = [",".join(key) for key in sorted(doubtful, key=lambda key: doubtful[key])[:5]]
+    guesses = [
+        ",".join(key) for key in sorted(uncertain_keys, key=lambda key: uncertain_keys[key])[:5]
+    ]
     answer = guidance.ask("Which columns identify a series?", guesses) if guesses else ""
-    chosen = tuple(name.strip() for name in answer.split(","))
-    if set(chosen) <= set(names):
-        return chosen
+    selected_key = tuple(name.strip() for name in answer.split(","))
+    if set(selected_key) <= set(names):
+        return selected_key
     hint = "Aggregate the file to one row per series and timestamp"
     if guesses:
-        hint = f"Specify them, for example with --key {guesses[0]}"
+        hint = f"Specify the key columns, for example with --key {guesses[0]}"
     elif len(table.files) > 1:
         hint = (
             f"If each file is a series, put it into a folder named like {table.name}/store=1. "
             "Otherwise aggregate to one row per series and timestamp"
         )
     raise BadInput(
-        f"{table.name} has several rows at one {time}, and it is not clear which columns tell "
-        "their series apart",
+        f"cannot determine which columns identify a series: table {table.name} has multiple rows "
+        f"with the same {time}",
         f"{hint}, or remove --ahead.",
     )
 

@@ -36,14 +36,14 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     if is_common or (absent >= np.maximum(_MIN_ABSENT, _SERIES_GAP_RATE * expected)).any():
         yield (
             f"Check: {table.name} has no row for {absent.sum():,} of the {expected.sum():,} {unit} "
-            "that its series cover, and the model trains only on the others. If no row means "
-            f"that {label} is zero, forecasts will be too high: add those rows with 0, and run "
-            "init again."
+            "that its series cover, and the model trains only on existing rows. If a missing row "
+            f"means that {label} is zero, forecasts will be too high: add those rows with 0, and "
+            "run init again."
         )
 
 
 def _grid(times: Ints) -> tuple[Ints, str] | None:
-    """Returns each sorted time's period index and the period's name, or None if irregular."""
+    """Maps sorted timestamps to (period indices, period name), or None if they are irregular."""
     shortest = np.diff(times).min()
     if shortest >= 28 * DAY - HOUR:
         months = times.astype("datetime64[us]").astype("datetime64[M]").astype(np.int64)

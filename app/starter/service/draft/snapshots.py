@@ -36,8 +36,8 @@ def stamped_period(times: Column, zone: str) -> str:
 def has_some_dates(times: Column, zone: str) -> bool:
     """Checks for a spike at midnight, which suggests that some rows have only a date."""
     local = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
-    clocks, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
-    return bool(len(clocks) > 1 and clocks[0] == 0 and counts[0] > 5 * counts[1:].max())
+    times_of_day, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
+    return bool(len(times_of_day) > 1 and times_of_day[0] == 0 and counts[0] > 5 * counts[1:].max())
 
 
 def changes_with_outcome(

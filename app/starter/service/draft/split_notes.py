@@ -14,12 +14,12 @@ from tondo.app.starter.service.draft.tables import Table
 def random_split_note(table: Table, by: Sequence[str]) -> str:
     """Returns a note that explains a random split on the columns ``by``."""
     has_repeats = count_groups(key_codes(table, by)) < 0.9 * table.rows
-    together = f", keeping those with the same {' and '.join(by)} together" if has_repeats else ""
-    rows = "rows with new combinations of them," if has_repeats else "more rows"
+    together = f", keeping rows with the same {' and '.join(by)} together" if has_repeats else ""
+    rows = "new combinations of these values" if has_repeats else "new rows"
     return (
-        f"Rows are split at random{together}, so the score holds for {rows} from the same "
-        "subjects and period. To test on new subjects, add --key COLUMN; on later rows, "
-        f"--time COLUMN. Both options accept columns of {table.name}."
+        f"Rows are split at random{together}, so the score applies to {rows} from the same "
+        "subjects and period. To test on new subjects, add --key COLUMN. To test on later rows, "
+        f"add --time COLUMN. Both options accept columns of {table.name}."
     )
 
 
@@ -38,7 +38,8 @@ def memorized_note(table: Table, memorized: MemorizedGroups, *, is_held_out: boo
     groups = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
     scores = (
         f"trial model explains {memorized.planned_score:.0%} of the outcome when {groups} are in "
-        f"both training and test, and {memorized.held_out_score:.0%} when they stay together"
+        f"both the training and test sets, and {memorized.held_out_score:.0%} when they stay "
+        "together"
     )
     if is_held_out:
         return f"A {scores}."
@@ -49,5 +50,5 @@ def memorized_note(table: Table, memorized: MemorizedGroups, *, is_held_out: boo
         option = f"add --key {','.join(key)}"
     else:
         names = "".join(f"{literal(name)}, " for name in key).rstrip()
-        option = f"write split=RandomSplit(by=({names})) in model.py"
-    return f"Check: a {scores}. The score is too high for new ones; to test on those, {option}."
+        option = f"set split=RandomSplit(by=({names})) in model.py"
+    return f"Check: a {scores}. The score is too high for unseen groups. To test on them, {option}."

@@ -41,10 +41,10 @@ non-null fraction."""
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """An entity that several rows describe, such as a patient.
+    """An entity with multiple rows, such as a patient.
 
-    ``has_one_outcome`` says that its rows share their outcome, so that a model could score well by
-    recognizing the subject.
+    ``has_one_outcome`` is true if all of an entity's rows have the same label, so that a model
+    could score well just by memorizing the entity.
     """
 
     key: tuple[str, ...]
@@ -86,8 +86,8 @@ def find_subject(
         repeated = [values for values in others if group_agreement(codes, values) > _SAME]
         repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
         if is_id:
-            is_alike = agreement > _ALIKE and (bool(repeated) or not is_category(column))
-            is_subject = is_person or same_label or is_alike
+            has_similar_labels = agreement > _ALIKE and (bool(repeated) or not is_category(column))
+            is_subject = is_person or same_label or has_similar_labels
         else:
             signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
             is_balanced = np.bincount(codes + 1)[1:].max() < _MAX_GROUP_FRACTION * len(codes)
@@ -130,7 +130,7 @@ def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
 
 
 def is_arbitrary(column: Column, values: Floats) -> bool:
-    """Checks whether adjacent numbers have unrelated values, which holds for ids but not ages."""
+    """Checks whether a column's numeric order is unrelated to ``values``, as is true of ids."""
     if column.dtype == "str":
         return True
     keys = numbers(column)
@@ -158,7 +158,7 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
 
 
 def row_identity(table: Table, outcome: Column) -> list[str]:
-    """Returns a minimal, nearly unique key. Rows with a null in it are excluded from training."""
+    """Returns a minimal, nearly unique key. Rows with a null key are excluded from training."""
     dense = [each for each in table.columns.values() if each.known > _MIN_FILLED * table.rows]
     dense = [each for each in dense if each.name != outcome.name] or list(table.columns.values())
     usable = [each for each in dense if each.name != outcome.name and "<" not in each.dtype]

@@ -46,9 +46,9 @@ class TableFiles:
 def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     """Groups files into tables.
 
-    Files are one table if their names differ only in a date or a number, and they share most of
-    their columns. Otherwise each file of a folder is a table, and so is each folder in it. Raises
-    NotFound for a missing path, and BadInput for a file that cannot be read.
+    Files belong to the same table if their names differ only by a date or number and they share
+    most columns. Otherwise, each file or subfolder becomes a separate table. Raises NotFound for a
+    missing path, and BadInput for an unreadable file.
     """
     candidates = {entry.resolve(): entry for path in paths for entry in _candidate_paths(path)}
     series: dict[str, list[TableFiles]] = {}
@@ -62,11 +62,11 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
 
 def _candidate_paths(path: Path) -> Iterator[Path]:
     """Yields each file or folder at ``path`` that could be a table."""
-    inside = [each for each in sorted(path.iterdir()) if _has_data(each)] if path.is_dir() else []
-    if not inside or any(map(is_partition, inside)):
+    children = [each for each in sorted(path.iterdir()) if _has_data(each)] if path.is_dir() else []
+    if not children or any(map(is_partition, children)):
         yield path
     else:
-        yield from inside
+        yield from children
 
 
 def _has_data(path: Path) -> bool:
@@ -127,7 +127,7 @@ def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequ
 
 
 def _require_headers(files: Sequence[DataFile], format: Format) -> None:
-    """Raises BadInput if a file lacks the header that another file of the same width has."""
+    """Raises BadInput if a file has no header but another file with as many columns does."""
     headers = [(file, open_file(file, format, {}).names) for file in files if file.kind != "json"]
     named = {len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))}
     for file, row in headers:
@@ -135,7 +135,7 @@ def _require_headers(files: Sequence[DataFile], format: Format) -> None:
         if any(map(_VALUE.fullmatch, row)) and not any(set(row) & set(names)):
             raise BadInput(
                 f"{file.name} seems to have no header: it starts with {', '.join(row[:3])}",
-                f"Add the header of {other.name} to it: {', '.join(names)}.",
+                f"Add the same header as in {other.name}: {', '.join(names)}.",
             )
 
 

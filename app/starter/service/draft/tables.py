@@ -86,7 +86,7 @@ class Column:
 
     @property
     def has_years(self) -> bool:
-        """Whether the column holds numbers that may be years."""
+        """Whether the column contains numbers that may be years."""
         return self.dtype in ("int", "float") and are_years(self.values)
 
     @cached_property
@@ -192,9 +192,11 @@ def read_tables(
     names = [group.name for group in groups]
     for name in names:
         if names.count(name) > 1:
-            raise BadInput(f"multiple files map to the table name {name}", "Rename one of them.")
+            raise BadInput(
+                f"multiple files map to the table name {name}", "Rename one of the files."
+            )
     if not groups:
-        raise BadInput("no data files found", "Specify them with --data.")
+        raise BadInput("no data files found", "Specify the data files with --data.")
     times = [time] if isinstance(time, str) else time
     return [
         _read(
@@ -241,28 +243,33 @@ def _read(
         if findings[raw.name].dtype == "float" and (cell := describe_first_match(raw, SCIENTIFIC)):
             scientific[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
-        if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
-            if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
+        if findings[raw.name].dtype and (files_without_column := _files_without(raw, files)):
+            if 2 * len(files_without_column) > len(files) and not (is_time(raw) or is_outcome(raw)):
                 reason = f"only {len(raw.files)} of the {len(files)} files have it"
                 findings[raw.name] = Finding(None, reason)
             else:
                 optional.append(raw.name)
-                more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
-                notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
-    by_file, final, remarks = _typed(files, findings, reading, optional)
+                more = (
+                    f" and {len(files_without_column) - 1} more" if files_without_column[1:] else ""
+                )
+                notes.append(
+                    f"Column {raw.name} is missing from {files_without_column[0].name}{more}, so "
+                    "it is empty in those rows."
+                )
+    by_file, final_format, remarks = _typed(files, findings, reading, optional)
     rows = pa.concat_tables(by_file.values())
-    notes += other_zone_notes(group.name, times, final)
+    notes += other_zone_notes(group.name, times, final_format)
     notes += [f"Check: {text}." for text in range_remarks(by_file)]
     for name in (name for name in samples if name in rows.column_names):
         notes += reading_notes(group.name, name, samples[name], rows[name])
-        notes += clock_notes(group.name, name, rows[name], final.zone or "UTC")
+        notes += clock_notes(group.name, name, rows[name], final_format.zone or "UTC")
     for file in (file for file in files if file.path in by_file):
         notes += huge_number_notes(file.name, by_file[file.path])
         notes += fractional_id_notes(file.name, by_file[file.path])
     notes += unread_part_notes(files, format)
     if len(files) > 1:
         first, last = files[0].name, files[-1].name
-        notes.insert(0, f"{group.name} is one table of {len(files)} files, {first} to {last}.")
+        notes.insert(0, f"Table {group.name} combines {len(files)} files, {first} to {last}.")
     # What read_as= does is already in the notes, with the values.
     notes += [f"{text}." for text in remarks.texts() if "read_as=" not in text]
     return Table(
@@ -274,8 +281,8 @@ def _read(
             if finding.dtype
         },
         left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
-        format=final,
-        zone="" if final.times == reading.times else "UTC",
+        format=final_format,
+        zone="" if final_format.times == reading.times else "UTC",
         local_zone=format.zone or stored_zone,
         headers={raw.name: raw.header for raw in raw_cols},
         notes=notes,
@@ -303,9 +310,9 @@ def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
 def _typed(
     files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
 ) -> tuple[dict[Path, pa.Table], Format, Remarks]:
-    """Parses rows as ``ingest`` would. Returns them by file, with the format and remarks.
+    """Parses files as ``ingest`` would. Returns the rows by file, the format and any remarks.
 
-    Times without a zone are taken as UTC. A column that cannot be read after all loses its type in
+    Naive timestamps are treated as UTC. If a column fails to parse, its type is cleared in
     ``findings``.
     """
     while True:

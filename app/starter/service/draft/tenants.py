@@ -75,7 +75,9 @@ class Tenants:
         table, name = self._tables[key[0]], key[1]
         if not self._column(key).is_key or self._column(key).is_unique:
             return ""
-        tenants = {column.name: column for column in self._possible_tenants(key, lasts=False)}
+        tenants = {
+            column.name: column for column in self._possible_tenants(key, is_long_lived=False)
+        }
         # There may be more stores than any of them has customers.
         tenants |= {
             column.name: column
@@ -96,12 +98,13 @@ class Tenants:
         option = f"--within {table.name}.{name}="
         if len(names) == 1:
             return (
-                f"Each {name} means the same in every {names[0]}. If not, add {option}{names[0]}."
+                f"Each {name} is assumed to identify the same entity in every {names[0]}. "
+                f"If not, add {option}{names[0]}."
             )
-        scope = f", whatever their {' or '.join(names[:_MAX_LISTED])}" if names else ""
+        scope = f", regardless of {' or '.join(names[:_MAX_LISTED])}" if names else ""
         return (
-            f"Each {name} means the same in all rows{scope}. If it is only unique within another "
-            f"column, add {option}COLUMN."
+            f"Each {name} is assumed to identify the same entity in all rows{scope}. If it is only "
+            f"unique within another column, add {option}COLUMN."
         )
 
     def _resolve_tenant(self, columns: Sequence[ColumnName]) -> bool:
@@ -128,7 +131,7 @@ class Tenants:
             self._apply(best, columns)
         elif answer is None:
             self.notes.append(
-                f"Check: rows with the same {name} are merged, whatever their {tenant}. "
+                f"Check: rows with the same {name} are merged, regardless of {tenant}. "
                 f"{best.why}. If each {tenant} has its own {name} values, add {best.option}."
             )
         return True
@@ -139,9 +142,9 @@ class Tenants:
     def _candidates(self, key: ColumnName, columns: Sequence[ColumnName]) -> Iterator[_Candidate]:
         table, name = self._tables[key[0]], key[1]
         is_main = table.name == self._predicted[0]
-        lasts = any(is_entity_name(each) for _, each in columns)
-        is_list = _is_table_key(key) or (is_person_name(name) and not is_main)
-        for column in self._possible_tenants(key, lasts=lasts):
+        is_long_lived = any(is_entity_name(each) for _, each in columns)
+        is_entity_table = _is_table_key(key) or (is_person_name(name) and not is_main)
+        for column in self._possible_tenants(key, is_long_lived=is_long_lived):
             tenant, is_id = column.name, is_named_id(column)
             scopes = IdScopes(table, name, group_codes([column.values]))
             if not scopes.is_shared or scopes.agrees:
@@ -151,11 +154,11 @@ class Tenants:
             if is_main and set(self._guidance.key) == {tenant, name} and not scopes.is_unique:
                 yield _Candidate(key, tenant, "Both were passed to --key", is_certain=True)
             elif scopes.is_unique:
-                if is_list and (others or is_id):
+                if is_entity_table and (others or is_id):
                     reason = f"In {table.name}, both columns are needed to identify a row"
-                    is_alone = not (others or lasts) and bool(stem(name))
-                    yield _Candidate(key, tenant, reason, is_common or is_alone)
-            elif attributes := scopes.attributes(over_time=lasts):
+                    is_standalone = not (others or is_long_lived) and bool(stem(name))
+                    yield _Candidate(key, tenant, reason, is_common or is_standalone)
+            elif attributes := scopes.attributes(over_time=is_long_lived):
                 reason = f"In {table.name}, both columns are needed to determine {attributes[0]}"
                 is_strong = is_entity_name(tenant) or len(attributes) > 1
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
@@ -167,13 +170,18 @@ class Tenants:
                 reason = f"In {table.name}, {levels[0]} is consistent only when both columns match"
                 # The same item may well have an unrelated stock in each store.
                 is_strong = is_person_name(name) or not is_id
-                is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
-                yield _Candidate(key, tenant, reason, is_strong and is_everywhere)
+                is_in_all_tables = all(
+                    self._counterpart(table.name, tenant, each) for each in others
+                )
+                yield _Candidate(key, tenant, reason, is_strong and is_in_all_tables)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
                 yield _Candidate(key, tenant, f"The numbering restarts in each {tenant}")
 
-    def _possible_tenants(self, key: ColumnName, *, lasts: bool) -> list[Column]:
-        """Returns candidate tenant columns, ids first. Skips periods if the key ``lasts``."""
+    def _possible_tenants(self, key: ColumnName, *, is_long_lived: bool) -> list[Column]:
+        """Returns candidate tenant columns, with id columns first.
+
+        If the key identifies a long-lived entity, period columns such as year are skipped.
+        """
         table, size = self._tables[key[0]], self._column(key).distinct
         periods = {n for step in table.steps if isinstance(step, AddTime) for _, n in step.parts}
         columns = [
@@ -188,7 +196,7 @@ class Tenants:
             )
             if column.distinct > 1 and column.known >= 0.9 * table.rows
             if column.distinct < size or (_is_table_key(key) and is_named_id(column))
-            if not (lasts and (column.has_years or column.name in periods))
+            if not (is_long_lived and (column.has_years or column.name in periods))
         ]
         columns.sort(key=lambda c: (not is_named_id(c), c.dtype != "str", c.distinct))
         return columns[:_MAX_CANDIDATES]
@@ -196,8 +204,8 @@ class Tenants:
     def _counterpart(self, table: str, tenant: str, other: str) -> str:
         """Returns the matching tenant column in the table ``other``, or ""."""
         linked = [name for each, name in self._links.same_keys((table, tenant)) if each == other]
-        has_namesake = tenant in self._tables[other].columns and (other, tenant) != self._predicted
-        if has_namesake and self._column((other, tenant)).is_key:
+        has_same_name = tenant in self._tables[other].columns and (other, tenant) != self._predicted
+        if has_same_name and self._column((other, tenant)).is_key:
             return tenant
         return linked[0] if len(linked) == 1 else ""
 
@@ -206,12 +214,12 @@ class Tenants:
         tenants = {key: self._counterpart(table, tenant, key[0]) for key in columns}
         links.tenants |= {key: column for key, column in tenants.items() if column}
         note = f"{table}.{name} is only unique within its {tenant}, so they form a composite key."
-        undo = f" {candidate.why}. If that is wrong, add --within {table}.{name}=none."
-        self.notes.append(note + undo if candidate.why else note)
+        undo_hint = f" {candidate.why}. If that is wrong, add --within {table}.{name}=none."
+        self.notes.append(note + undo_hint if candidate.why else note)
         for link in [each for each in links.certain if each.source in tenants]:
             ends = [(key[0], tenants[key]) for key in (link.source, link.target)]
-            if lacking := [each for each, column in ends if not column]:
-                reason = f"{lacking[0]} has no {tenant} to say which {name} is meant"
+            if tables_without_tenant := [each for each, column in ends if not column]:
+                reason = f"{tables_without_tenant[0]} has no {tenant} column to disambiguate {name}"
                 links.certain.remove(link)
                 links.mismatched[link] = reason
                 self.notes.append(f"Check: {reason}, so this link is skipped. Add that column.")
@@ -219,7 +227,7 @@ class Tenants:
                 links.certain.append(Link(ends[0], ends[1]))
 
     def _drop_shortcuts(self) -> None:
-        """Unlinks tables that share only a tenant, if real keys connect them another way."""
+        """Removes tenant-only links between tables that are also connected by other keys."""
         links = self._links
         tenants = {(key[0], tenant) for key, tenant in links.tenants.items()}
         shortcuts = [

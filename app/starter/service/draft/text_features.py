@@ -38,6 +38,6 @@ def text_feature_notes(choices: Choices) -> Iterator[str]:
             others.append(f"{name} ({values})")
     if others:
         yield (
-            f"Read as unordered categories: {', '.join(others)}. For the model to see a number or "
-            "a part of a string, move it to its own column."
+            f"Read as unordered categories: {', '.join(others)}. To use a number or substring "
+            "as a feature, move it to its own column."
         )

@@ -55,12 +55,12 @@ _OUTLIER_FACTOR = 5
 
 
 def is_like_dates(values: Values) -> bool:
-    """Whether most values look like dates."""
+    """Checks whether most values look like dates."""
     return values.share(_DATE) >= MOSTLY
 
 
 def are_years(numbers: pa.Array) -> bool:
-    """Whether nearly all numbers may be years."""
+    """Checks whether nearly all numbers are plausible years."""
     values = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
     return bool(len(values) and ((values >= _YEARS[0]) & (values < _YEARS[1])).mean() >= 1 - RARE)
 
@@ -82,8 +82,8 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
         example = example or (raw, text)
         if not orders & fitting:
             raise BadInput(
-                f"{raw.location_of(text)}: {raw.name} has dates such as {text!r} in another order "
-                f"than {example[0].name}",
+                f"{raw.location_of(text)}: {raw.name} has dates such as {text!r}, whose field "
+                f"order differs from {example[0].name}",
                 "Use the same field order for all dates, or format them as 2025-01-31.",
             )
         orders &= fitting
@@ -116,18 +116,18 @@ def readings(
 
 def _fitting_orders(column: Column, values: Values) -> set[str]:
     """Returns the date field orders that produce the fewest parse errors."""
-    mistakes, spans = {}, {}
+    error_counts, spans = {}, {}
     for order in ORDERS:
         ordered = replace(column, format=replace(column.format, dates=order))
-        errors, are_few = _parse_errors(ordered, values)
-        if are_few:
-            mistakes[order] = len(errors)
+        errors, has_few_errors = _parse_errors(ordered, values)
+        if has_few_errors:
+            error_counts[order] = len(errors)
             spans[order] = np.ptp(_parse_micros(ordered, values.without(errors)))
     # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
     others = [span for order, span in spans.items() if order != "year-first"]
     if others and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(others):
-        del mistakes["year-first"]
-    return {order for order, count in mistakes.items() if count == min(mistakes.values())}
+        del error_counts["year-first"]
+    return {order for order, count in error_counts.items() if count == min(error_counts.values())}
 
 
 def _parse_errors(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
@@ -139,19 +139,19 @@ def _parse_micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.
 
 
 def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: bool) -> Finding:
-    """Infers how to parse a column that looks like dates.
+    """Infers how to parse a column of date-like strings.
 
-    Raises BadInput if it ``is_required`` and cannot be read.
+    Raises BadInput if parsing fails and ``is_required`` is true.
     """
-    errors, are_few = _parse_errors(column, values)
-    if are_few:
+    errors, has_few_errors = _parse_errors(column, values)
+    if has_few_errors:
         finding = Finding("time")
-        finding.read_as_empty(raw, [*errors, *values.placeholders], "not a time")
-        far = _outlier_times(column, values, values.without(errors))
-        finding.read_as_empty(raw, far, "far from all other times")
+        finding.read_as_empty(raw, [*errors, *values.placeholders], "not a timestamp")
+        outliers = _outlier_times(column, values, values.without(errors))
+        finding.read_as_empty(raw, outliers, "far from all other timestamps")
         return finding
     text = next(iter(errors))
-    problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
+    problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which is not a valid timestamp"
     hint = "Format timestamps as 2025-01-31 or 2025-01-31T10:00:00+01:00."
     day_first, month_first = (describe_first_match(raw, pattern) for pattern in _PROVEN_ORDERS)
     if day_first and month_first:
@@ -171,13 +171,15 @@ def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]
         return []
     times = _parse_micros(column, texts)
     order = np.argsort(times)
-    reach = max(_OUTLIER_FACTOR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
+    max_gap = max(_OUTLIER_FACTOR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
     ends = [
-        end for end, near in (order[:2], order[:-3:-1]) if abs(times[end] - times[near]) > reach
+        end
+        for end, neighbor in (order[:2], order[:-3:-1])
+        if abs(times[end] - times[neighbor]) > max_gap
     ]
-    far = [texts[int(end)].as_py() for end in ends]
+    outliers = [texts[int(end)].as_py() for end in ends]
     # 9999-12-31 and 2999-12-31 mean "until further notice".
-    return [text for text in far if values.count_rows_with([text]) == 1 and "999" not in text]
+    return [text for text in outliers if values.count_rows_with([text]) == 1 and "999" not in text]
 
 
 def numbers_as_times(
@@ -229,7 +231,7 @@ def numbers_as_times(
     has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
     if has_many_days and (is_compact_date or np.all(np.diff(values) >= 0)):
-        return Finding("time", notes=[f"Numbers in {name} are read as times."])
+        return Finding("time", notes=[f"Numbers in {name} are read as timestamps."])
     return _ambiguous_finding(name, "times")
 
 
@@ -243,7 +245,7 @@ def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
 
 
 def are_placeholders(numbers: pa.Array) -> pa.Array:
-    """Returns a mask of the numbers that databases use for a missing time."""
+    """Returns a mask of the sentinel numbers that databases use for a missing timestamp."""
     texts = numbers.cast(pa.int64(), safe=False).cast(pa.string())
     return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
 
@@ -251,16 +253,16 @@ def are_placeholders(numbers: pa.Array) -> pa.Array:
 def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
     """Returns the numbers that are invalid in the column's time format, like 0 or 20251340."""
     distinct = numbers.drop_null().unique()
-    middle = pc.approximate_median(numbers).as_py()
+    median = pc.approximate_median(numbers).as_py()
     sizes = distinct.cast(pa.float64(), safe=False)
-    is_odd = pc.or_(pc.less(sizes, middle / 5), pc.greater(sizes, middle * 5))
-    if 1900e4 <= middle < 2100e4:
+    is_invalid = pc.or_(pc.less(sizes, median / 5), pc.greater(sizes, median * 5))
+    if 1900e4 <= median < 2100e4:
         texts = distinct.cast(pa.string())
         days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
-        is_odd = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
+        is_invalid = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
     if (stamps := compact_time_mask(distinct)).true_count:
-        is_odd = pc.invert(stamps)
-    return distinct.filter(is_odd)
+        is_invalid = pc.invert(stamps)
+    return distinct.filter(is_invalid)
 
 
 def _ambiguous_finding(name: str, kind: str) -> Finding:

@@ -36,17 +36,17 @@ class TimeChoice:
     timeless: frozenset[str]
 
     def require_certain(self, table: Table, *, is_main: bool) -> None:
-        """Raises BadInput if a table treated as untimed may have an unparsed time column."""
+        """Raises BadInput if a table with no event time may have an unparsed timestamp column."""
         candidates = [each for each in table.unread_times if not (is_main and each.may_be_category)]
         if table.name in self.timeless or not candidates:
             return
         unread = candidates[0]
         option = "none" if is_main else shlex.quote(f"{table.name}=none")
-        effect = "the model is tested on random rows" if is_main else "all its rows count"
+        effect = "the model is tested on random rows" if is_main else "all its rows are used"
         raise BadInput(
             unread.problem,
-            f"{unread.hint('' if is_main else table.name)} If {table.name} has no time, add "
-            f"--time {option}; then {effect}.",
+            f"{unread.hint('' if is_main else table.name)} If {table.name} has no event time, "
+            f"add --time {option}; then {effect}.",
         )
 
 
@@ -63,10 +63,11 @@ def read_time_options(
     *,
     is_forecast: bool,
 ) -> tuple[list[Table], TimeChoice]:
-    """Resolves ``[TABLE.]COLUMN``, parts such as ``DATE,TIME`` or ``YEAR,MONTH``, and ``none``.
+    """Resolves the --time options. Returns the updated tables and the selected event time.
 
-    ``TABLE=none`` is for a linked table. The tables are returned with a column for each time that
-    is held in parts. Raises BadInput.
+    Accepts ``[TABLE.]COLUMN``, components such as ``DATE,TIME`` or ``YEAR,MONTH``, ``none``, and
+    ``TABLE=none`` for a linked table. Components are combined into a single timestamp column.
+    Raises BadInput for an invalid option.
     """
     by_name = {table.name: table for table in tables}
     main = by_name[predicted[0]]
@@ -77,15 +78,18 @@ def read_time_options(
             table, name = find_table(tables, spelling) if spelling else main, ""
         else:
             table, name = _time_column(text, tables, main, predicted, guidance)
-        if table.name != main.name and (usual := time_of_events(table)) != name:
+        if table.name != main.name and (detected_time := time_of_events(table)) != name:
             raise BadInput(
-                f"--time {text} cannot change the time of {table.name}, which is "
-                f"{usual or 'missing in too many rows'}",
+                f"--time {text} cannot change the event time of table {table.name}, which is "
+                f"{detected_time or 'missing in too many rows'}",
                 "Omit this option, or remove that column from the file.",
             )
         is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
         if times.setdefault(table.name, name) != name or is_changed:
-            raise BadInput(f"--time is repeated for {table.name}", "Remove one of them.")
+            raise BadInput(
+                f"--time is specified more than once for table {table.name}",
+                "Pass --time only once per table.",
+            )
         by_name[table.name] = table
     timeless = frozenset(table for table, name in times.items() if not name)
     if main.name not in times:
@@ -98,9 +102,9 @@ def read_time_options(
     linked = [f"{table}.{name}" for table, name in times.items() if name]
     if linked and not times[main.name]:
         raise BadInput(
-            f"--time {linked[0]} has no effect, because {main.name}, which has the column to "
-            "predict, has no time",
-            f"Add that column to the file for {main.name}, or remove this option.",
+            f"--time {linked[0]} has no effect, because the target column's table ({main.name}) "
+            "has no event time",
+            f"Add a timestamp column to the file for {main.name}, or remove this option.",
         )
     if times[main.name]:
         for table in (table for table in tables if table.name not in times):
@@ -137,20 +141,20 @@ def _time_column(
         names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
         if table is main and predicted[1] in names:
             raise BadInput(
-                f"--time names {predicted[1]}, which is the target column",
+                f"--time cannot be set to the target column {predicted[1]}",
                 "Choose another column with --time.",
             )
         dates = [name for name in names if table.columns[name].dtype == "time"]
         if dates and (len(names), len(dates)) != (2, 1):
             raise BadInput(
-                f"{', '.join(names)} cannot be combined into a time",
-                f"Pass {dates[0]} alone, or with one column of times of day such as 14:30.",
+                f"columns {', '.join(names)} cannot be combined into a timestamp",
+                f"Pass {dates[0]} alone, or with one time-of-day column (values such as 14:30).",
             )
         if dates:
             (clock,) = set(names) - set(dates)
             if clock in _reserved_columns(table, predicted, guidance):
                 raise BadInput(
-                    f"{clock} becomes part of {dates[0]}, so it cannot be used in another option",
+                    f"column {clock} is merged into {dates[0]}, so no other option can use it",
                     f"Remove {clock} from --time or from the other option.",
                 )
             return with_named_time_of_day(table, dates[0], clock), dates[0]
@@ -158,7 +162,7 @@ def _time_column(
     if column.dtype != "time":
         times = [name for name, each in table.columns.items() if each.dtype == "time"]
         raise BadInput(
-            f"{column.name} cannot be the event time, because its type is {column.dtype}",
+            f"column {column.name} cannot be the event time, because its type is {column.dtype}",
             f"Use --time {' or '.join(times)}." if times else "Remove --time.",
         )
     return table, column.name

@@ -1,4 +1,4 @@
-"""Detects times that are split across columns such as year, month and day."""
+"""Detects timestamps that are split across columns such as year, month and day."""
 
 from __future__ import annotations
 
@@ -44,9 +44,10 @@ _MIN_VALID_FRACTION = 0.98
 
 @dataclass(frozen=True, slots=True)
 class TimeParts:
-    """A time built from several columns: ``columns`` maps each unit to its column.
+    """A timestamp built from several columns.
 
-    ``topic`` is the rest of their names, such as "sold" for year_sold and month_sold.
+    ``columns`` maps each unit to its column. ``topic`` is the common part of the column names, such
+    as "sold" for year_sold and month_sold.
     """
 
     columns: Mapping[str, str]
@@ -96,21 +97,21 @@ def with_time(table: Table, name: str, parts: TimeParts) -> Table:
         table,
         columns={**table.columns, name: replace(parts.values, name=name)},
         steps=(*table.steps, step),
-        changes=(*table.changes, f"has {name}, built from {parts}"),
+        changes=(*table.changes, f"adds column {name}, built from {parts}"),
     )
 
 
 def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
-    """Yields the most precise time that each year column forms with the other columns."""
-    meanings = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
-    for year, (unit, topic) in meanings.items():
+    """Yields, for each year column, the most precise timestamp that can be built with it."""
+    parsed_names = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
+    for year, (unit, topic) in parsed_names.items():
         is_named = unit == "year" or year in ("date", "time", "period", "season")
         if not (is_named and table.columns[year].has_years):
             continue
         topic = topic if unit == "year" else ""
         columns = {
             each: name
-            for name, (each, other) in reversed(meanings.items())
+            for name, (each, other) in reversed(parsed_names.items())
             if other == topic and not _may_be_weekday(each, table.columns[name])
         } | {"year": year}
         for units in (units for units in COMBINATIONS if set(units) <= set(columns)):

@@ -31,18 +31,18 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
         return
     if _FULL_DATE.match(example := samples[0].as_py()):
         return
-    start = f"{table}.{name} has values such as {example!r}"
+    prefix = f"{table}.{name} has values such as {example!r}"
     if _may_not_be_months(name, samples):
         yield (
-            f"Check: {start}, which are read as calendar months. If they are quarters, weeks or "
-            "fiscal periods, rows count at the wrong time: use each period's start date instead."
+            f"Check: {prefix}, which are read as calendar months. If they are quarters, weeks or "
+            "fiscal periods, the timestamps will be wrong: use each period's start date instead."
         )
     else:
-        yield f"{start}, which are read as times {time_range(times)}."
+        yield f"{prefix}, which are read as timestamps {time_range(times)}."
 
 
 def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
-    """Warns about signs of a wrong export format: hh for HH, or MM for mm."""
+    """Warns if timestamps seem to be exported with hh instead of HH, or MM instead of mm."""
     local = times.drop_null().unique().cast(pa.timestamp("us", zone))
     if len(local) < _MIN_TIMES:
         return
@@ -53,7 +53,10 @@ def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[s
             "some rows are from the afternoon, format their timestamps as 2025-01-31 14:30."
         )
     if not pc.equal(pc.minute(local), pc.month(local)).false_count:
-        yield f"Check: the minute of {table}.{name} always equals its month. Check its export."
+        yield (
+            f"Check: in {table}.{name}, the minute always equals the month. The export's date "
+            "format may be wrong."
+        )
 
 
 def time_range(times: pa.Array) -> str:

@@ -35,18 +35,19 @@ def _total_note(table: Table, column: Column) -> str:
         if is_marked.true_count and _adds_up(table, is_marked):
             return (
                 f"Check: {_describe(table, column, is_marked)}, with about the same sum as all "
-                "other rows. They count as records: if they are totals, remove them from the file."
+                "other rows. These rows are treated as data: if they are totals, remove them from "
+                "the file."
             )
     if labeled and 0 < labeled[0].true_count < table.rows:
         return (
-            f"{_describe(table, column, labeled[0])}. Such rows count as records: if they are "
+            f"{_describe(table, column, labeled[0])}. Such rows are treated as data: if they are "
             "totals, remove them from the file."
         )
     return _unlabeled_note(table, column)
 
 
 def _unlabeled_note(table: Table, column: Column) -> str:
-    """Returns a warning if one group, such as World or store 0, sums up all other rows."""
+    """Returns a warning if one group, such as World or store 0, is the sum of all other rows."""
     if not 2 < column.distinct <= column.known / _MIN_ROWS:
         return ""
     codes = group_codes([column.values]) + 1

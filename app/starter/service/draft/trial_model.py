@@ -66,14 +66,14 @@ class TrialModel:
         if not (names := self.top_features()):
             return []
         features, errors = self._fit(names)
-        squares = errors(features)
+        squared_errors = errors(features)
         if len(np.unique(self._targets[:, 0])) == 2:
             # Trees only approximate a curved boundary, so compare with the majority class.
             steps = np.ptp(self._targets, axis=0)
-            mistakes = (squares > (steps**2).sum() / 4).mean()
-            common = np.unique(self._targets, axis=0, return_counts=True)[1].max()
-            return names if mistakes < 0.1 * (1 - common / len(self._targets)) else []
-        return names if squares.mean() < 1 - _NEARLY_PERFECT else []
+            error_rate = (squared_errors > (steps**2).sum() / 4).mean()
+            majority_count = np.unique(self._targets, axis=0, return_counts=True)[1].max()
+            return names if error_rate < 0.1 * (1 - majority_count / len(self._targets)) else []
+        return names if squared_errors.mean() < 1 - _NEARLY_PERFECT else []
 
     def _fit(
         self, names: list[str], **parameters: float

@@ -40,7 +40,7 @@ def unnamed_keys(
         is_number = column.dtype == "int" and not (is_named_id(column) or is_row_id(column))
         if is_number and source[0] in reached and source not in decided:
             notes[source] = (
-                f"{label} is not used as a number, because it has the values of "
+                f"{label} is not used as a number, because its values match "
                 f"{'.'.join(target)}. If it is a quantity, add --link {label}=none."
             )
     return notes
@@ -49,7 +49,11 @@ def unnamed_keys(
 def _foreign_keys(
     tables: dict[str, Table], links: Links
 ) -> Iterator[tuple[ColumnName, ColumnName]]:
-    """Yields likely links to keys too large to be counts, and each unlinked key's best link."""
+    """Yields (source, target) column pairs that are probably foreign keys.
+
+    These are the likely links whose key values are too large to be counts, plus the best candidate
+    for each key that has no link yet.
+    """
     linked = links.columns()
     fits: dict[ColumnName, dict[ColumnName, tuple[bool, float]]] = {}
     for link in (link for link in links.possible if link not in links.denied):
@@ -57,12 +61,14 @@ def _foreign_keys(
         if not target.is_unique or source.is_unique:
             continue
         is_similar = any(stem[:4] in source.name for stem in table_stems(link.target[0]))
-        covered = source.distinct / target.distinct
-        is_high = target.dtype == "int" and numbers(target).min() > target.distinct
-        if link.is_likely and is_high:
+        coverage = source.distinct / target.distinct
+        has_large_values = target.dtype == "int" and numbers(target).min() > target.distinct
+        if link.is_likely and has_large_values:
             yield link.source, link.target
-        elif link.target not in linked and (link.is_likely or is_similar or covered >= _NEARLY_ALL):
-            fit = is_similar or is_named_id(source), covered
+        elif link.target not in linked and (
+            link.is_likely or is_similar or coverage >= _NEARLY_ALL
+        ):
+            fit = is_similar or is_named_id(source), coverage
             fits.setdefault(link.target, {})[link.source] = fit
     for key, sources in fits.items():
         yield from ((name, key) for name, fit in sources.items() if fit == max(sources.values()))
@@ -116,7 +122,7 @@ def code_assumptions(
     ]
     if names:
         yield (
-            f"These columns are averaged as quantities: {', '.join(names)}. If one has "
+            f"These columns are averaged as quantities: {', '.join(names)}. If a column contains "
             f"codes, mark it as an id, for example: --id {names[0]}."
         )
 
@@ -144,8 +150,8 @@ def quantity_notes(
     likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _looks_like_ids(c)]
     if likely:
         yield (
-            f"Check: these are read as quantities, but may be ids: {', '.join(likely)}. If they "
-            f"are, add --id {','.join(likely)}."
+            f"Check: these columns are read as quantities, but may be ids: {', '.join(likely)}. "
+            f"If they are, add --id {','.join(likely)}."
         )
     if others := [name for name in integers if name not in likely]:
         yield f"Read as quantities: {', '.join(others)}. For an id or a code, add --id COLUMN."

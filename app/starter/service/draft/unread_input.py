@@ -37,12 +37,12 @@ def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
 
 def _skip_reason(path: Path) -> str:
     if path.name.startswith((".", "_", "~$")):
-        return "names that start with ., _ or ~$ are skipped. If that is data, rename it"
+        return "names that start with ., _ or ~$ are skipped. If it contains data, rename it"
     if path.is_symlink():
         return "a symlink with no additional data"
     if path.is_dir():
         return "no data files inside"
-    return "unsupported file type. If that is data, save it as .csv or .parquet"
+    return "unsupported file type. If it contains data, save it as .csv or .parquet"
 
 
 def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str]:
@@ -59,13 +59,18 @@ def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str
 def _unread_parts(reader: FileReader) -> Iterator[tuple[str, str]]:
     if numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
         what = f"column{'s' if numbers[1:] else ''} {_format_names(numbers)}"
-        yield what, "no name in the header. If that is data, add a name"
+        yield what, "no name in the header. If it contains data, add a name"
     if any(map(is_index, reader.names)):
-        yield "the pandas index", "it has no name. If it is data, save it with reset_index()"
+        yield "the pandas index", "it has no name. If you need it, save it with reset_index()"
     if isinstance(reader, TextTableReader):
-        above = reader.layout.lines - 1 - sum(name.count("\n") for name in reader.names)
-        if above > 0:
-            yield "line 1" if above == 1 else f"lines 1 to {above}", "above the header"
+        lines_above_header = (
+            reader.layout.lines - 1 - sum(name.count("\n") for name in reader.names)
+        )
+        if lines_above_header > 0:
+            yield (
+                "line 1" if lines_above_header == 1 else f"lines 1 to {lines_above_header}",
+                "above the header",
+            )
 
 
 def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
@@ -73,7 +78,10 @@ def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
         try:
             open_file(file, replace(format, sheet=None), {})
         except BadInput as error:  # it lists the sheets with rows, if there are several
-            yield f"{error.what}. Only {format.sheet} is read: to add another, save it as a file."
+            yield (
+                f"{error.what}. Only {format.sheet} is read. To use another sheet, save it as a "
+                "separate file."
+            )
 
 
 def _format_names(names: Sequence[str]) -> str:

@@ -1,4 +1,4 @@
-"""Recognizes times such as Nov-25 and 950324, which can only be read with the ``dates`` option."""
+"""Detects short dates such as Nov-25 and 950324, which require the ``dates`` option."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ class UnreadTime:
     may_be_category: bool = False
 
     def hint(self, table: str = "") -> str:
-        """Returns a hint for reading the column as a time. Pass ``table`` for a linked table."""
+        """Returns a hint on parsing the column as a timestamp. Set ``table`` if it is linked."""
         name = shlex.quote(f"{table}.{self.column}" if table else self.column)
-        return self.remedy or f"If it is a time, add --time {name}."
+        return self.remedy or f"If it is a timestamp, add --time {name}."
 
 
 def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
@@ -110,8 +110,8 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     return UnreadTime(
         raw.name,
         f"{raw.files[0].name}: {raw.name} has values such as {matches[0].as_py()!r}, which cannot "
-        "be read as times",
-        "If it is a time, format it as 2025-01-31 or 2025-01-31 14:30.",
+        "be read as timestamps",
+        "If it is a timestamp, format it as 2025-01-31 or 2025-01-31 14:30.",
         may_be_category=are_periods,
     )
 
@@ -129,45 +129,54 @@ def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
 def read_short_times(
     raw: RawColumn, column: Column, texts: pa.Array, *, is_fixed: bool
 ) -> tuple[str, Finding] | UnreadTime:
-    """Infers the ``dates`` option and the finding for short dates, if only one format fits.
+    """Infers the format of short dates. Returns an ``UnreadTime`` if no single format fits.
 
     ``is_fixed`` means that other columns depend on the current ``dates`` option.
     """
-    values, chosen = Values.of(texts), column.format.dates
-    mistakes, times = {}, {}
+    values, date_format = Values.of(texts), column.format.dates
+    invalid_values, times = {}, {}
     for dates in (*ORDERS, MONTHS):
         trial = replace(column, format=replace(column.format, dates=dates))
-        errors, are_few = values.find_invalid(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
-        if are_few and not (errors and raw.typed):
-            mistakes[dates] = [*errors]
+        errors, has_few_errors = values.find_invalid(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
+        if has_few_errors and not (errors and raw.typed):
+            invalid_values[dates] = [*errors]
             times[dates] = cast_column(trial, values.without(errors), "time")
-    min_errors = min(map(len, mistakes.values()), default=0)
-    readings = [dates for dates, errors in mistakes.items() if len(errors) == min_errors]
+    min_errors = min(map(len, invalid_values.values()), default=0)
+    candidate_formats = [
+        dates for dates, errors in invalid_values.items() if len(errors) == min_errors
+    ]
     example = values.texts[0].as_py()
-    start = f"{raw.files[0].name}: {raw.name} has values such as {example!r}, which"
-    rewrite = "If it is a time, format it as 2025-01-31."
-    if chosen not in readings:
-        if not readings:
-            return UnreadTime(raw.name, f"{start} cannot be read as times", rewrite)
+    prefix = f"{raw.files[0].name}: {raw.name} has values such as {example!r}, which"
+    format_hint = "If it is a timestamp, format it as 2025-01-31."
+    if date_format not in candidate_formats:
+        if not candidate_formats:
+            return UnreadTime(raw.name, f"{prefix} cannot be read as timestamps", format_hint)
         if is_fixed:
-            return UnreadTime(raw.name, f"{start} differ in format from the other dates", rewrite)
-        if readings[1:]:
-            problem = f"{start} match more than one date format"
-            return UnreadTime(raw.name, problem, _dates_hint(readings))
-        chosen = readings[0]
-        if chosen == MONTHS and _may_be_days(values.texts, times[chosen]):
+            return UnreadTime(
+                raw.name, f"{prefix} differ in format from the other dates", format_hint
+            )
+        if candidate_formats[1:]:
+            problem = f"{prefix} match more than one date format"
+            return UnreadTime(raw.name, problem, _dates_hint(candidate_formats))
+        date_format = candidate_formats[0]
+        if date_format == MONTHS and _may_be_days(values.texts, times[date_format]):
             remedy = f"For month-year values, add --dates {MONTHS}. Dates must include a year."
-            return UnreadTime(raw.name, f"{start} could be month-year or month-day", remedy)
-    how = "as months" if chosen == MONTHS else chosen
-    note = f"Values of {raw.name} such as {example!r} are read {how}: see dates= in definitions.py."
+            return UnreadTime(raw.name, f"{prefix} could be month-year or month-day", remedy)
+    interpretation = "as months" if date_format == MONTHS else date_format
+    note = (
+        f"Values of {raw.name} such as {example!r} are read {interpretation}: see dates= in "
+        "definitions.py."
+    )
     finding = Finding("time", notes=[note])
     if raw.parts:
-        finding.read_as_empty(raw, [*mistakes[chosen], *values.placeholders], "not a time")
-    return chosen, finding
+        finding.read_as_empty(
+            raw, [*invalid_values[date_format], *values.placeholders], "not a timestamp"
+        )
+    return date_format, finding
 
 
 def _dates_hint(readings: Sequence[str]) -> str:
-    return f"If it is a time, add {' or '.join(f'--dates {dates}' for dates in readings)}."
+    return f"If it is a timestamp, add {' or '.join(f'--dates {dates}' for dates in readings)}."
 
 
 def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:

@@ -27,14 +27,14 @@ def unused_tables(
         if name in links.apart:
             reasons[name] = (
                 f"it seems to be another split of {main}, like a test set. If "
-                f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
+                f"it is a related table instead, add --link {main}.COLUMN={name}.COLUMN"
             )
         elif name not in reached:
             reasons[name] = _unlinked_reason(table, main, links, reached)
         elif name in routes.unused:
             reasons[name] = routes.unused[name]
         elif holder in routes.unused:
-            reasons[name] = f"it is reached through {holder}, which is not used"
+            reasons[name] = f"it is linked through table {holder}, which is not used"
         if name in reasons and routes.previous.get(name, main) != main:
             reasons[name] += _direct_link_hint(name, main, links)
     read = [far for near, far, _ in routes.further if near not in reasons]
@@ -45,7 +45,7 @@ def unused_tables(
 
 
 def _direct_link_hint(name: str, main: str, links: Links) -> str:
-    """Returns a hint if ``main`` may link directly to a distant table, or ""."""
+    """Returns a hint if an indirectly linked table could link directly to ``main``, or ""."""
     for link, reason in links.mismatched.items():
         if link.tables == {name, main}:
             return f". Note that {reason}"
@@ -75,7 +75,7 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
     option = f"--link {main}.COLUMN={name}.COLUMN"
     if others := sorted(links.reachable(name) - {name}):
         linked = " and ".join(others)
-        return f"it is linked with {linked}, but not with {main}. Add a link with {option}"
+        return f"it is linked to {linked}, but not to {main}. Add a link with {option}"
     time = time_of_events(table)
     has_keys = any(as_key(column).is_key for column in table.columns.values())
     is_calendar = (
@@ -85,12 +85,12 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
     )
     if is_calendar or (time and not has_keys):
         return (
-            f"no key that it shares with {main} was found, and init cannot link tables by a time "
+            f"it has no key in common with {main}, and init cannot link tables by timestamp "
             f"alone ({name}.{time}). {LINK_BY_REGION_HINT}add --link {main}.region={name}.region"
         )
     if not has_keys:
         return f"it has no integer or string column to join on. Add a key of {main} to the file"
-    return f"no link to it was found in the names or values of columns. Add one with {option}"
+    return f"no link could be inferred from column names or values. Add one with {option}"
 
 
 def link_notes(main: str, links: Links) -> Iterator[str]:

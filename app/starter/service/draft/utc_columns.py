@@ -17,17 +17,18 @@ _OTHER_ZONE = re.compile(
 
 
 def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[Format, list[str]]:
-    """Returns the format and notes, switching to UTC if all time columns are named as UTC."""
+    """Returns the format and notes, switching to UTC if every time column's name indicates UTC."""
     in_utc = [name for name in times if _UTC.search(name) and not _OTHER_ZONE.search(name)]
     if not in_utc or format.zone in (None, "UTC"):
         return format, []
     names = ", ".join(f"{table}.{name}" for name in in_utc)
     if len(in_utc) == len(times):
-        note = f"Read as UTC and not as {format.zone}, because of the name: {names}."
+        note = f"Read as UTC instead of {format.zone}, based on the column name: {names}."
         return replace(format, times="UTC"), [note]
     warning = (
         f"Check: --times also applies to {names}, so values without an offset are read as "
-        f"{format.zone}, not UTC. Add Z to such values, or remove the other times of {table}."
+        f"{format.zone}, not UTC. Append Z to those values, or remove the other timestamp columns "
+        f"from {table}."
     )
     return format, [warning]
 
@@ -37,7 +38,7 @@ def other_zone_notes(table: str, times: Sequence[str], format: Format) -> Iterat
     for name in times if format.zone else ():
         if match := _OTHER_ZONE.search(name):
             yield (
-                f"Check: {table}.{name} seems to name a time zone ({match[1]}), and is read as "
-                f"{format.zone}. If they differ, later events may count as earlier ones: name the "
-                "zone with --times, or include a UTC offset in the timestamps."
+                f"Check: the name of {table}.{name} suggests a time zone ({match[1]}), but its "
+                f"values are read as {format.zone}. If the zones differ, events may be out of "
+                "order: specify the zone with --times, or include a UTC offset in the timestamps."
             )

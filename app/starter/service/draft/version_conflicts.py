@@ -19,9 +19,9 @@ def expiry_note(table: str, end: str, overdue: Floats) -> str:
     if not is_expired.any():
         return ""
     return (
-        f"Check: {100 * is_expired.mean():.3g}% of the rows get values of {table} whose {end} has "
-        "passed, as a version applies until the next one starts. To end it, add a row with empty "
-        f"values that begins at its {end}, and run init again."
+        f"Check: {100 * is_expired.mean():.3g}% of the rows use a version in {table} whose {end} "
+        "has passed, because a version applies until the next one starts. To expire a version, add "
+        f"a row with empty values that starts at its {end}, and run init again."
     )
 
 
@@ -35,19 +35,20 @@ def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) 
     is_tied = is_pair & (starts[before] == starts[after])
     if count := int(is_tied.sum()):
         yield (
-            f"Check: {count:,} of the versions in {table.name} have the {' and '.join(keys)} and "
-            f"{period.start} of another. Features then take the larger value, even a superseded "
-            "one: keep only the valid version in the file."
+            f"Check: {count:,} of the versions in {table.name} have the same {' and '.join(keys)} "
+            f"and {period.start} as another version. Features then use the larger value, even if "
+            "it was superseded: keep only the valid version in the file."
         )
     if count := int((is_pair & ~is_tied & (ends[after] < ends[before])).sum()):
         yield (
-            f"Check: {count:,} of the versions in {table.name} end within an earlier one, but "
-            "features keep their values. Add a row that starts when the earlier version resumes."
+            f"Check: {count:,} of the versions in {table.name} are nested within an earlier "
+            "version, and their values are still used after they expire. Add a row that starts "
+            "when the earlier version resumes."
         )
     overlaps = (ends[before] > starts[after] + DAY) & (ends[after] >= ends[before])
     if count := int((is_pair & ~is_tied & overlaps).sum()):
         yield (
             f"Check: {count:,} of the versions in {table.name} overlap an earlier version, "
-            "but the model reads only the latest. If they are separate things, such as "
+            "but the model reads only the latest. If they are separate items, such as "
             f"subscriptions, remove {period.end} from the file: they are then counted as events."
         )

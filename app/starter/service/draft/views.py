@@ -55,14 +55,17 @@ class Facts:
 
 
 def default_window(times: Column, entities: int) -> int:
-    """Returns the shortest window with a few events per entity, up to 1/6 of the time span."""
-    usual = 5 * _span(times) * entities // max(1, len(times.times))
-    fitting = fitting_windows(times)
-    return min((window for window in fitting if window >= usual), default=fitting[0])
+    """Returns the shortest window that averages about five events per entity.
+
+    Falls back to the longest window from ``fitting_windows``.
+    """
+    min_window = 5 * _span(times) * entities // max(1, len(times.times))
+    candidates = fitting_windows(times)
+    return min((window for window in candidates if window >= min_window), default=candidates[0])
 
 
 def fitting_windows(times: Column) -> list[int]:
-    """Returns the windows up to a sixth of the events' time span, longest first.
+    """Returns the window sizes that are at most 1/6 of the events' time span, longest first.
 
     Sparse data such as yearly figures gets a single window of three periods instead.
     """

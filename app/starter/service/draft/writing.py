@@ -1,4 +1,4 @@
-"""Generates the source files of a drafted project."""
+"""Generates the source files for a project created by ``tondo init --data``."""
 
 from __future__ import annotations
 
