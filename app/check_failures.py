@@ -10,7 +10,7 @@ from tondo.app.row_values import without_row_values
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """An inconclusive check for one resource, or for all if ``resource`` is empty.
+    """An inconclusive check result. An empty ``resource`` means all resources.
 
     The check's alerts neither fire nor resolve. ``why`` describes the failure, and is empty if the
     check is only waiting, such as during a grace period.

@@ -1,4 +1,4 @@
-"""Redacts row values from messages that are stored beyond the reach of data erasure.
+"""Redacts row values from stored messages, because data erasure does not cover those messages.
 
 The original caller still receives the full error. Both functions are idempotent.
 """

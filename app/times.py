@@ -14,7 +14,7 @@ _MICROSECOND = timedelta(microseconds=1)
 _DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
-_DURATION_HINT = "Use 7d, 6h, 30min, 90s or 250ms, for example."
+_DURATION_HINT = "Use a duration such as 7d, 6h, 30min, 90s or 250ms."
 _DURATION_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
 _PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
@@ -26,7 +26,9 @@ def format_time(timestamp: int) -> str:
     try:
         return _to_rfc3339(timestamp)
     except OverflowError:
-        raise BadInput(f"{timestamp} µs since 1970 is outside the years 1 to 9999") from None
+        raise BadInput(
+            f"timestamp {timestamp} (µs since 1970) is outside the years 1 to 9999"
+        ) from None
 
 
 def _to_rfc3339(timestamp: int) -> str:
@@ -44,13 +46,15 @@ def parse_time(text: str, zone: str | None = None) -> int:
     try:
         timestamp = datetime.fromisoformat(_UTC_DATE_PATTERN.sub(r"\1T00:00:00Z", text))
     except ValueError:
-        raise BadInput(f"{text!r} is not a time", "Format it as 2013-11-01T12:00:00Z.") from None
+        raise BadInput(
+            f"invalid timestamp {text!r}", "Format it as 2013-11-01T12:00:00Z."
+        ) from None
     if timestamp.tzinfo is None and zone:
         timestamp = timestamp.replace(tzinfo=ZoneInfo(zone))
     if timestamp.tzinfo is None:
         raise BadInput(
-            f"the time {text!r} has no time zone",
-            f"Write {timestamp.isoformat()}Z if it is UTC.",
+            f"timestamp {text!r} has no time zone",
+            f"For UTC, use {timestamp.isoformat()}Z.",
         )
     return (timestamp - _EPOCH) // _MICROSECOND
 
@@ -60,13 +64,13 @@ def check_microseconds(timestamp: int) -> int:
     if not is_duration(timestamp) and (date := _parse_compact_date(str(timestamp))):
         raise BadInput(
             f"{timestamp} looks like a date, but a number is read as microseconds since 1970",
-            f"Write {date.isoformat()}Z if it is UTC.",
+            f"For UTC, use {date.isoformat()}Z.",
         )
     for name, unit in (("seconds", SECOND), ("milliseconds", MILLISECOND)):
         if int(timestamp) * unit in _PLAUSIBLE_TIMESTAMPS and not is_duration(timestamp):
             raise BadInput(
                 f"{timestamp} looks like {name} since 1970, but a number is read as microseconds",
-                f"Write {format_time(timestamp * unit)}.",
+                f"Use {format_time(timestamp * unit)} instead.",
             )
     return timestamp
 
@@ -93,23 +97,23 @@ def read_span(text: str) -> tuple[int, int]:
     parts = text.split("/")
     if len(parts) != 2:
         raise BadInput(
-            f"{text!r} is not a time range",
+            f"invalid time range {text!r}",
             "Specify a date, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
     start, end = map(_read_bound, parts)
     if end <= start:
-        raise BadInput(f"the range {text} must end after it starts", "Use the format FROM/UNTIL.")
+        raise BadInput(f"time range {text} must end after it starts", "Use the format FROM/UNTIL.")
     return start, end
 
 
 def _read_bound(text: str) -> int:
-    """Parses a time into µs. A UTC date means its first microsecond."""
+    """Parses a timestamp into µs. A UTC date resolves to the start of that day."""
     day = _DATE_PATTERN.fullmatch(text)
     return parse_time(f"{day[1]}Z" if day else text)
 
 
 def read_as_of(text: str) -> int:
-    """Parses a time into µs. A UTC date means its last microsecond."""
+    """Parses a timestamp into µs. A UTC date resolves to the last microsecond of that day."""
     return read_span(text)[1] - 1 if _DATE_PATTERN.fullmatch(text) else parse_time(text)
 
 
@@ -123,7 +127,7 @@ def read_duration(text: str) -> int:
     """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
     micros = read_duration_or_zero(text)
     if not micros:
-        raise BadInput(f"{text!r} is not a duration greater than zero", _DURATION_HINT)
+        raise BadInput(f"invalid duration {text!r}: must be greater than zero", _DURATION_HINT)
     return micros
 
 
@@ -131,7 +135,7 @@ def read_duration_or_zero(text: str) -> int:
     """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
     match = _DURATION_PATTERN.fullmatch(text.strip())
     if match is None:
-        raise BadInput(f"{text!r} is not a duration", _DURATION_HINT)
+        raise BadInput(f"invalid duration {text!r}", _DURATION_HINT)
     if (micros := int(match[1]) * _UNITS[match[2]]) > CALENDAR:
-        raise BadInput(f"{text!r} is not a duration of at most 10,000 years", _DURATION_HINT)
+        raise BadInput(f"invalid duration {text!r}: must not exceed 10,000 years", _DURATION_HINT)
     return micros

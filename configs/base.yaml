@@ -26,7 +26,7 @@ state:
 
 storage:
   url: ""                       # s3://, gs:// or abfss://; needs state.url
-  cache_bytes: 20000000000      # for local copies on each node
+  cache_bytes: 20000000000      # size of the local cache on each node
 
 ray:
   port: 6389                    # not Ray's usual 6379, which Redis uses too
@@ -64,7 +64,7 @@ control:
 alerts:
   webhook_url: ""               # receives every alert as JSON
   webhook_secret_file: ""       # file with the secret that signs webhook requests
-  receivers_file: ""            # lists chats, on-call tools and mailboxes
+  receivers_file: ""            # file that lists chat, on-call and email receivers
 
 traces:
   url: ""                       # an OTLP collector, such as http://collector:4318/v1/traces
@@ -106,7 +106,7 @@ lake:
   outside: ""                   # locations that non-operators may read: s3://bucket,/data,kafka://broker:9092
 
 online:
-  cache_s: 60.0                 # how long a replica caches features; 0: not at all
+  cache_s: 60.0                 # how long a replica caches features; 0: no caching
   cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
   cache_redis_password_file: "" # file with the shared cache's password
   cache_deadline_s: 0.1         # a slower shared cache is bypassed

@@ -1,5 +1,5 @@
 # Tondo on your own machines, over SSH: `ray up configs/on-premises.yaml` in a clone of the
-# repository. docs/production.md says what the machines and the servers need.
+# repository. See docs/production.md for machine and server requirements.
 cluster_name: tondo
 
 provider:
@@ -9,16 +9,16 @@ provider:
 
 auth:
   ssh_user: tondo
-  ssh_private_key: ~/.ssh/id_ed25519 # also copied to the head, which sets the others up
+  ssh_private_key: ~/.ssh/id_ed25519 # also copied to the head, which sets up the workers
 
 file_mounts:
   ~/tondo: .
-  ~/.ray/auth_token: ~/.ray/auth_token # made by `ray get-auth-token --generate`
+  ~/.ray/auth_token: ~/.ray/auth_token # created by `ray get-auth-token --generate`
 rsync_exclude: [.git, .venv, .tondo]
 rsync_filter: [.gitignore]
 
 setup_commands:
-  # The settings of Tondo, with the addresses of its servers (docs/reference/settings.md).
+  # Tondo's settings, including the server addresses (docs/reference/settings.md).
   - |
     cat > ~/tondo.yaml <<'END'
     home: ~/tondo-home
@@ -33,7 +33,7 @@ setup_commands:
     curl -LsSf https://astral.sh/uv/0.13.9/install.sh | sh && cd ~/tondo &&
     ~/.local/bin/uv venv --quiet --allow-existing --python 3.13.18 .venv &&
     ~/.local/bin/uv pip install --quiet -c requirements-dev.lock -e '.[all]'
-  # For every shell, also those of `ray exec` and `ray attach`.
+  # Applies to every shell, including `ray exec` and `ray attach`.
   - |
     grep -qs tondo.yaml ~/.bashrc ||
     echo 'export PATH=~/tondo/.venv/bin:$PATH TONDO_CONFIG=~/tondo.yaml RAY_AUTH_MODE=token' >> ~/.bashrc

@@ -1,6 +1,6 @@
 # For a dedicated machine: more CPUs and replicas.
 http:
-  api: "on"                     # always running, so that the console has the last three hours
+  api: "on"                     # always running, so that the console has 3 hours of metrics
 ray:
   num_cpus: 32
   object_store_bytes: 8000000000

@@ -28,7 +28,7 @@ online:                         # Cassandra: the features that requests read
   store: cassandra
   cassandra_contact_points: <cassandra>         # some nodes without a port, comma-separated
   cassandra_port: 9042
-  cassandra_data_centre: datacenter1            # as `nodetool status` writes it
+  cassandra_data_centre: datacenter1            # as shown by `nodetool status`
   cassandra_replication: 3      # copies of each cell
   cassandra_user: tondo
   cassandra_password_file: /run/secrets/cassandra
@@ -36,4 +36,4 @@ online:                         # Cassandra: the features that requests read
   cache_redis_url: rediss://tondo@<redis>/0     # HOST:PORT of a Redis for this cache alone, or of
                                                 # any server of a Redis Cluster
   cache_redis_password_file: /run/secrets/redis
-  cache_actors: 4               # they read from Cassandra for all replicas
+  cache_actors: 4               # actors that read from Cassandra for all replicas

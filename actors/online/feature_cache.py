@@ -93,7 +93,7 @@ class Shard:
             ) from error
 
     def _timeout_s(self) -> float:
-        """Returns a timeout that leaves half the remaining time for reading the store."""
+        """Returns the actor call timeout, reserving half the deadline for a fallback read."""
         deadline = current_deadline()
         if deadline is NO_DEADLINE:
             return self._deadline_s

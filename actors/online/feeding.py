@@ -43,7 +43,10 @@ class Feeding:
         return {**self._report, "failing": self._failing}
 
     def settle(self) -> None:
-        """Waits until all events older than this call have arrived. Raises Unavailable."""
+        """Waits until all events produced before this call have been copied to the log.
+
+        Raises Unavailable if they cannot be copied.
+        """
         with self._opened() as feed:
             feed.settle()
 

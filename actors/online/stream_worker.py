@@ -48,7 +48,7 @@ BuildProcessor = Callable[[], "StreamProcessor"]
 
 
 class TracedEvents:
-    """Tracks a stream worker's traced events until they are online.
+    """Tracks traced events until they reach the online store.
 
     ``open_traces`` is called on first use. When the queue is full, the oldest entries are dropped.
     """
@@ -99,7 +99,7 @@ class StreamHealth:
         )
         self._events.set_default_tags(tags)
         descriptions = {
-            "lag_seconds": "Longest recent time from an event's append until it was online.",
+            "lag_seconds": "Maximum recent delay from the event log to the online store.",
             "backlog_events": "Events in the log that have not been read.",
             "behind_seconds": "Time since the worker last caught up with the log.",
             "quarantined_events": "Events quarantined because the worker could not process them.",
@@ -200,7 +200,7 @@ class StreamWorker:
             return {"rows": self._land()}
 
     def settled(self) -> int:
-        """Returns a timestamp (UTC µs) before which no more topic messages will be appended."""
+        """Returns the topic's watermark (UTC µs): no earlier messages will be appended."""
         now = self._clock.now()
         self._ensure_open()
         self._topic.call("settle")
@@ -212,18 +212,21 @@ class StreamWorker:
         return self._replay(0)
 
     def resume(self, start: str, dry_run: bool = False) -> list[str]:
-        """Resumes a stopped topic at ``start`` and returns the actions taken."""
+        """Resumes consuming a stopped topic at ``start`` and returns the actions taken."""
         self._ensure_open()
         return list(self._topic.call("resume", start, dry_run))
 
     def refresh(self) -> None:
-        """Commits the events validated under the old definitions, then reloads."""
+        """Commits events validated under the old definitions, then loads the new definitions."""
         with self._lock:
             self._attempt(self._land)
             self.reload()
 
     def start_head(self, version: Mapping[str, Any]) -> dict[str, Any]:
-        """Populates a serialized version's head, reloading definitions if the view is new."""
+        """Populates the head of a feature view version, which is passed in serialized form.
+
+        Reloads the definitions if the view is new.
+        """
         target = Version(**version)
         with self._lock:
             try:
@@ -312,12 +315,12 @@ class StreamWorker:
     def _run(self) -> None:
         while not self._stop.is_set():
             self._wake.clear()
-            failing = self._attempt(self._ensure_open)
+            error_message = self._attempt(self._ensure_open)
             topic_problem = self._watch_topic()
-            failing = failing or self._attempt(self._read_on)
+            error_message = error_message or self._attempt(self._read_on)
             if time.monotonic() - self._landed_at >= self._land_s:
-                failing = self._attempt(self.land) or failing
-            self._health.beat(failing or topic_problem, self._clock.now())
+                error_message = self._attempt(self.land) or error_message
+            self._health.beat(error_message or topic_problem, self._clock.now())
             # Sleep for half the flush interval, leaving the rest for reading and flushing.
             self._wake.wait(self._flush_s / 2)
 

@@ -63,20 +63,20 @@ class CopierClient:
             except GetTimeoutError:
                 pass
             except RayActorError:
-                self._report["failing"] = "the process that copies the topic has died"
+                self._report["failing"] = "the topic copier process has died"
                 self._start()
             return {"failing": None, **self._report}
 
     def call(self, method: str, *arguments: Any, timeout: float | None = None) -> Any:
         """Calls a copier method. Re-raises its error, or raises Unavailable."""
         if (actor := self._actor) is None:
-            raise BadInput(f"{self._name} does not follow a topic", "Run tondo status.")
+            raise BadInput(f"{self._name} does not consume a topic", "Run tondo status.")
         try:
             return ray.get(getattr(actor, method).remote(*arguments), timeout=timeout)
         except RayTaskError as error:
             raise error.cause from None
         except (GetTimeoutError, RayActorError):
-            raise Unavailable("the topic is not being read", "Run: tondo status") from None
+            raise Unavailable("the topic consumer is not running", "Run: tondo status") from None
 
     def close(self) -> None:
         """Stops the copier after its current step."""

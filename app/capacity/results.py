@@ -38,7 +38,7 @@ class CapacityReads(TypedDict):
 
 
 class CapacityNodes(TypedDict):
-    """The nodes of one kind. ``number`` includes spares; ``cpus`` and ``bytes`` are totals."""
+    """A node group. ``number`` includes spare nodes; ``cpus`` and ``bytes`` are totals."""
 
     kind: str
     number: int

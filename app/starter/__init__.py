@@ -1,1 +1,1 @@
-"""``tondo init`` and ``tondo deploy``: from tables or a template to a served model."""
+"""``tondo init`` and ``tondo deploy``, which create and deploy a starter project."""

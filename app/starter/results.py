@@ -14,7 +14,7 @@ class ChampionScore(TypedDict):
 
 
 class DeployedProject(TypedDict):
-    """The models of a project, and an example request for each of its deployments."""
+    """A deployed project's models, with an example request for each deployment."""
 
     project: str
     models: list[ChampionScore]

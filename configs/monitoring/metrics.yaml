@@ -1,4 +1,4 @@
-# Every metric of the platform by its name in the code; Prometheus has them with Ray's prefix, ray_.
+# All platform metrics, keyed by their name in the code. In Prometheus, names are prefixed with ray_.
 # `tondo metrics export` draws the dashboard from this table. by: the labels that a panel groups by.
 
 Predictions:

@@ -86,7 +86,7 @@ class ReplayStepResult(Result):
             f"{format_local_time(period.start)} to {format_local_time(period.end)}: {events}",
             f"{stats.requests:,} predictions at departure, {stats.failures} failed, "
             f"p50 {stats.p50_ms:.1f} ms, p95 {stats.p95_ms:.1f} ms over HTTP",
-            f"{fraction:.1%} of the answers were not degraded",
+            f"{fraction:.1%} of predictions were not degraded",
             *stats.problems,
         )
 
@@ -96,17 +96,18 @@ def period_after(logs: Logs, days: int) -> Period:
 
     Raises BadInput if the whole year has already been replayed.
     """
-    start = NOVEMBER
+    start_time = NOVEMBER
     for log in logs.values():
         end = log.end(0)
         for event in log.read(0, end - 1, 1) if end else ():
-            start = max(start, event.appended_at + 1)
-    if start >= NEW_YEAR:
+            start_time = max(start_time, event.appended_at + 1)
+    if start_time >= NEW_YEAR:
         raise BadInput(
-            "the whole year has been replayed in this home", "Set TONDO_HOME to another folder."
+            "all flights have already been replayed in this home",
+            "Set TONDO_HOME to another folder.",
         )
-    end = micros(to_new_york_time(start) + timedelta(days=days))
-    return Period(start, min(end, NEW_YEAR))
+    end = micros(to_new_york_time(start_time) + timedelta(days=days))
+    return Period(start_time, min(end, NEW_YEAR))
 
 
 @contextmanager
@@ -134,14 +135,14 @@ def next_period(stage: DemoContext) -> Period:
 
 
 def first_requests(stage: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
-    """Returns a period's first ``count`` requests, all with the given timestamp (UTC µs)."""
+    """Returns a period's first ``count`` requests, with their time set to ``timestamp`` (µs)."""
     requests = (turn.request for turn in _turns(stage, period))
     bodies = (request.body() for request in requests if request is not None)
     payloads: list[Body] = [
         {**body, "at": format_time(timestamp)} for body in itertools.islice(bodies, count)
     ]
     if not payloads:
-        raise BadInput("no flight departs in this period", "Replay more days with --days.")
+        raise BadInput("no flights depart in this period", "Replay more days with --days.")
     return payloads
 
 

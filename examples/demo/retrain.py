@@ -72,15 +72,20 @@ class DriftStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """Report lines with the drift summary, the top columns by PSI and rule decisions."""
         drift = self.drift
-        window = " to ".join(format_local_time(parse_time(drift[end])) for end in ("from", "until"))
-        top = [
+        window = " to ".join(
+            format_local_time(parse_time(drift[bound])) for bound in ("from", "until")
+        )
+        top_columns = [
             f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_MAX_COLUMNS]
         ]
         return (
             f"{window}: {drift['rows']:,} flights compared with the training data of version "
             f"{drift['version']}; {len(drift['drifted'])} of {drift['compared']} columns drifted",
-            f"highest drift (PSI): {', '.join(top)}",
-            *(f"rule {name}: {of['kind']}: {of['why']}" for name, of in self.decisions.items()),
+            f"highest drift (PSI): {', '.join(top_columns)}",
+            *(
+                f"rule {name}: {decision['kind']}: {decision['why']}"
+                for name, decision in self.decisions.items()
+            ),
         )
 
 
@@ -100,23 +105,27 @@ class RetrainStepResult(Result):
     @property
     def held(self) -> bool:
         """Whether no request failed and the new champion is being served."""
-        new = self.trained
-        is_served = new is None or not new.promoted or self.champion == new.version
+        trained_model = self.trained
+        is_served = (
+            trained_model is None
+            or not trained_model.promoted
+            or self.champion == trained_model.version
+        )
         return is_served and self.answers.requests > 0 and not self.answers.failures
 
     @property
     def lines(self) -> tuple[str, ...]:
         """Report lines with the retraining outcome and request statistics."""
-        new, stats = self.trained, self.answers
+        trained_model, stats = self.trained, self.answers
         outcome = f"no retraining: {self.why}"
-        if new is not None:
-            state = "is the new champion" if new.promoted else "was not promoted"
-            outcome = f"{FAMILY}:{new.version} {state}: {new.why}"
+        if trained_model is not None:
+            state = "is the new champion" if trained_model.promoted else "was not promoted"
+            outcome = f"{FAMILY}:{trained_model.version} {state}: {trained_model.why}"
         versions = ", ".join(f"version {v}: {count:,}" for v, count in stats.versions.items())
         return (
             outcome,
             f"{stats.requests:,} predictions in the meantime, {stats.failures} failed ({versions})",
-            *([f"it took over in stages: {', '.join(self.phases)}"] if self.phases else []),
+            *([f"rollout phases: {', '.join(self.phases)}"] if self.phases else []),
             *stats.problems,
         )
 
@@ -136,15 +145,21 @@ def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> Retra
     requests = first_requests(stage, period, _REQUESTS, period.end)
     events_before = _set_rollout(stage)
     reasons = {name: decision["why"] for name, decision in drift.decisions.items()}
-    rules = [name for name, of in drift.decisions.items() if of["kind"] == Retrain.__name__]
-    new = None
+    rules = [
+        name
+        for name, rule_decision in drift.decisions.items()
+        if rule_decision["kind"] == Retrain.__name__
+    ]
+    trained_model = None
     with open_model(stage.platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, requests).start()
         try:
             if rules:
                 reason = run_reason(rules[0], Retrain(reasons[rules[0]]))
                 request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
-                new = parse_training_result(submit(stage.platform, request, stage.advance))
+                trained_model = parse_training_result(
+                    submit(stage.platform, request, stage.advance)
+                )
             champion = wait_until_served(stage)
             traffic.wait_for(champion)
         finally:
@@ -155,7 +170,7 @@ def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> Retra
         why=reasons[rules[0]]
         if rules
         else "; ".join(reasons.values()) or "no rule uses this monitor",
-        trained=new,
+        trained=trained_model,
         champion=champion,
         answers=stats,
         phases=tuple(event.data["to"] for event in events if event.action == "phase"),

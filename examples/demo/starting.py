@@ -57,18 +57,18 @@ class RestartStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """Report lines with the restart timings, or the error."""
         if self.problem:
-            return (f"no answer after the restart: {self.problem}",)
+            return (f"no response after the restart: {self.problem}",)
         goal = "within" if self.answered_s <= _RESTART_GOAL_S else "beyond"
         return (
-            f"version {self.version} answered {self.answered_s:.1f} s after the start of "
-            f"`tondo up`, {goal} the goal of {_RESTART_GOAL_S:.0f} s",
+            f"version {self.version} responded {self.answered_s:.1f} s after `tondo up` started, "
+            f"{goal} the {_RESTART_GOAL_S:.0f} s target",
             f"`tondo down` took {self.down_s:.1f} s",
         )
 
 
 @dataclass(frozen=True, slots=True)
 class StopStepResult(Result):
-    """The output of ``down``."""
+    """The result of stopping the platform."""
 
     message: str
 
@@ -97,14 +97,14 @@ def start(stage: DemoContext) -> StartStepResult:
 
 def restart(stage: DemoContext, period: Period) -> RestartStepResult:
     """Restarts the platform and measures the time until the model is served again."""
-    started = time.monotonic()
+    started_at = time.monotonic()
     down(stage.platform, stage.advance)
-    stopped = time.monotonic()
+    stopped_at = time.monotonic()
     up(stage.platform, None, stage.advance)
     response, _ = first_prediction(stage, period)
     return RestartStepResult(
-        down_s=stopped - started,
-        answered_s=time.monotonic() - stopped,
+        down_s=stopped_at - started_at,
+        answered_s=time.monotonic() - stopped_at,
         version=response.version,
         problem=response.problem,
     )

@@ -112,12 +112,12 @@ class BackgroundTraffic:
         self._thread = threading.Thread(target=self._run, name="tondo:traffic", daemon=True)
 
     def start(self) -> BackgroundTraffic:
-        """Starts the thread."""
+        """Starts sending requests in the background."""
         self._thread.start()
         return self
 
     def stop(self) -> TrafficStats:
-        """Stops after the current request and returns the counts."""
+        """Stops after the current request and returns the traffic statistics."""
         self._stop.set()
         self._thread.join()
         return tally(self._responses)

@@ -38,15 +38,15 @@ class VerifyStepResult(Result):
         """Report lines with the mismatch counts and the stream lag."""
         gap = ", ".join(f"{name} {value / 1e3:,.1f} ms" for name, value in self.gap.items())
         return (
-            f"{self.values:,} feature values of {self.rows:,} predictions recomputed offline: "
+            f"{self.values:,} feature values from {self.rows:,} predictions recomputed offline: "
             f"{self.mismatches} mismatches",
-            f"{self.differences_at_q:,} would differ with the events that were still in process",
+            f"{self.differences_at_q:,} values would differ if in-flight events were included",
             *([f"time from the last processed event to the request: {gap}"] if gap else []),
         )
 
 
 def verify(stage: DemoContext) -> VerifyStepResult:
-    """Lands the streams and the prediction log in the lake, then runs ``tondo features check``."""
+    """Commits streams and the prediction log to the lake, then runs ``tondo features check``."""
     stage.advance("writing streams and predictions to the lake", 0, 0)
     library = stage.platform.library()
     landed = online_jobs.land(stage.platform, library)

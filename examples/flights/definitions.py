@@ -1,6 +1,6 @@
-"""Features of a flight at departure, for training and for serving.
+"""Feature definitions for predicting, at departure, whether a flight will arrive late.
 
-They help to predict whether the flight will land more than 15 minutes late.
+A flight is late if its arrival delay exceeds 15 minutes.
 """
 
 from datetime import datetime
@@ -23,12 +23,14 @@ from tondo.features import (
 
 LATE = 15.0
 
-carrier = Entity("carrier", key="carrier", description="An airline, by its two-letter code.")
-origin = Entity("origin", key="origin", description="An airport that flights leave from.")
+carrier = Entity(
+    "carrier", key="carrier", description="An airline, identified by its two-letter code."
+)
+origin = Entity("origin", key="origin", description="A departure airport.")
 route = Entity(
     "route", key=("origin", "dest"), type=(str, str), description="An origin and a destination."
 )
-tail = Entity("tail", key="tailnum", description="One aeroplane, by its tail number.")
+tail = Entity("tail", key="tailnum", description="An aircraft, identified by its tail number.")
 
 landings = Source(
     "landings",
@@ -38,7 +40,7 @@ landings = Source(
     available_at="reported_at",
     event_id="flight_id",
     bucket_by="tailnum",
-    description="A flight reached its gate: only now is its delay known.",
+    description="Flight arrivals. The arrival delay is not known before this event.",
     schema={
         "flight_id": str,
         "carrier": str,
@@ -55,7 +57,7 @@ carrier_delay = FeatureView(
     entity=carrier,
     source=landings,
     owner="eta",
-    description="How late an airline has been landing.",
+    description="Recent arrival delays per airline.",
     features={
         "flights_3h": count().over(hours(3)),
         "flights_24h": count().over(hours(24)),
@@ -77,7 +79,7 @@ departures = Source(
     event_id="flight_id",
     bucket_by="origin",
     joins=[carrier_delay],
-    description="A flight left its gate; reported five minutes later.",
+    description="Flight departures, reported five minutes after leaving the gate.",
     schema={
         "flight_id": str,
         "carrier": str,
@@ -97,7 +99,7 @@ weather = Source(
     available_at="published_at",
     event_id="report_id",
     bucket_by="origin",
-    description="An hourly weather report; published when its hour is over.",
+    description="Hourly weather reports, published at the end of each hour.",
     schema={
         "report_id": str,
         "origin": str,
@@ -122,7 +124,7 @@ flights = Source(
     available_at="settled_at",
     event_id="flight_id",
     bucket_by="tailnum",
-    description="The spine: flights that left, known with their outcome only when it is settled.",
+    description="The training spine: departed flights, available once their outcome is final.",
     schema={
         "flight_id": str,
         "carrier": str,
@@ -148,7 +150,7 @@ origin_congestion = FeatureView(
     entity=origin,
     source=departures,
     owner="eta",
-    description="How busy an airport is, and how late flights leave it.",
+    description="Recent departure counts and delays per airport.",
     features={
         "departures_1h": count().over(hours(1)),
         "dep_delay_mean_1h": mean(col("dep_delay")).over(hours(1)),
@@ -160,7 +162,7 @@ origin_excess = FeatureView(
     entity=origin,
     source=departures,
     owner="eta",
-    description="How much later flights leave the airport than their airlines had been landing.",
+    description="Departure delay per airport, relative to each airline's recent arrival delay.",
     features={
         "delay_mean_3h": mean(col("dep_delay") - col("carrier_delay__delay_mean_3h")).over(
             hours(3)
@@ -172,7 +174,7 @@ route_delay = FeatureView(
     entity=route,
     source=landings,
     owner="eta",
-    description="How late flights on a route have been landing.",
+    description="Recent arrival delays per route.",
     features={
         "flights_24h": count().over(hours(24)),
         "delay_mean_24h": mean(col("arr_delay")).over(hours(24)),
@@ -186,7 +188,7 @@ tail_history = FeatureView(
     source=landings,
     owner="eta",
     ttl=days(7),
-    description="Earlier delays of the same aeroplane.",
+    description="Recent delays per aircraft.",
     features={
         "last_delay": last(col("arr_delay")),
         "last_landed_at": last(col("landed_at")),
@@ -201,7 +203,7 @@ airport_weather = FeatureView(
     source=weather,
     owner="eta",
     ttl=hours(6),
-    description="The last weather report of the airport, unless it is stale.",
+    description="The airport's latest weather report, unless it is stale.",
     features={
         "temp": last(col("temp")),
         "dewp": last(col("dewp")),
@@ -222,7 +224,7 @@ leg = RequestView(
         "scheduled_hour": int,
         "scheduled_weekday": int,
     },
-    description="What the timetable says; hour and weekday are local to the airport.",
+    description="Schedule features. Hour and weekday are in the airport's local time.",
     features={
         "distance": col("distance"),
         "scheduled_minutes": col("scheduled_minutes"),
@@ -234,7 +236,7 @@ leg = RequestView(
 gate = RequestView(
     "gate",
     request={"dep_delay": float},
-    description="How late the flight itself left, for those who know it.",
+    description="The flight's departure delay, for callers that can supply it.",
     features={"dep_delay": col("dep_delay")},
 )
 
@@ -255,26 +257,26 @@ arrival_delay = FeatureService(
     [*HISTORY, leg],
     clock="replay",
     owner="eta",
-    description="History and timetable: what the served model reads.",
+    description="Historical and schedule features, used by the deployed model.",
 )
 arrival_delay_with_dep_delay = FeatureService(
     "arrival_delay_with_dep_delay",
     [*HISTORY, leg, gate],
     clock="replay",
     owner="eta",
-    description="The same where the flight's own departure delay is known.",
+    description="Historical and schedule features, plus the flight's departure delay.",
 )
 arrival_delay_request_only = FeatureService(
     "arrival_delay_request_only",
     [leg],
     clock="replay",
     owner="eta",
-    description="The timetable alone: the baseline that history has to beat.",
+    description="A baseline with schedule features only.",
 )
 arrival_delay_request_with_dep_delay = FeatureService(
     "arrival_delay_request_with_dep_delay",
     [leg, gate],
     clock="replay",
     owner="eta",
-    description="Timetable and departure delay without history: the second baseline.",
+    description="A baseline with schedule features and the departure delay only.",
 )

@@ -1,7 +1,7 @@
-"""Replays the recorded year in the order in which events became known.
+"""Replays the flight events in order of availability.
 
-Each departure is a request. Events that became known strictly before it come first; all others,
-including those of the same microsecond, come later.
+Each departure triggers a prediction request. Only events that were available strictly before the
+departure are replayed before its request.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _EPOCH = datetime.fromisoformat("1970-01-01T00:00:00+00:00")
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event that became known at ``at`` (UTC µs); times in ``row`` are UTC µs too."""
+    """An event that became available at ``at``. All timestamps are in UTC µs."""
 
     at: int
     stream: str
@@ -48,31 +48,31 @@ class Request:
 
     def body(self) -> dict[str, Any]:
         """The request body for the prediction service."""
-        moment = _EPOCH + timedelta(microseconds=self.at)
-        return {"entities": self.entities, "request": self.request, "at": moment.isoformat()}
+        timestamp = _EPOCH + timedelta(microseconds=self.at)
+        return {"entities": self.entities, "request": self.request, "at": timestamp.isoformat()}
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """All events since the previous turn, then one request; the last turn has none."""
+    """One replay step: a batch of events, followed by a request unless it is the last step."""
 
     events: tuple[Event, ...]
     request: Request | None
 
 
 def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
-    """The turns of the period ``[first, end)``, from the files that ``prepare`` wrote.
+    """Yields the replay steps in ``[first, end)`` from the prepared Parquet files.
 
-    Raises BadInput for a time without a zone.
+    Raises BadInput if either bound has no time zone.
     """
-    waiting: list[Event] = []
-    for moment in _merge_by_time(folder, _micros(first), _micros(end)):
-        if isinstance(moment, Event):
-            waiting.append(moment)
+    pending_events: list[Event] = []
+    for item in _merge_by_time(folder, _micros(first), _micros(end)):
+        if isinstance(item, Event):
+            pending_events.append(item)
         else:
-            yield Turn(tuple(waiting), moment)
-            waiting = []
-    yield Turn(tuple(waiting), None)
+            yield Turn(tuple(pending_events), item)
+            pending_events = []
+    yield Turn(tuple(pending_events), None)
 
 
 def _merge_by_time(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
@@ -81,8 +81,8 @@ def _merge_by_time(folder: Path, start: int, end: int) -> Iterator[Event | Reque
     return heapq.merge(_requests(folder, start, end), *events, key=_timestamp)
 
 
-def _timestamp(moment: Event | Request) -> int:
-    return moment.at
+def _timestamp(item: Event | Request) -> int:
+    return item.at
 
 
 def _requests(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
@@ -103,7 +103,7 @@ def _events(folder: Path, stream: str, start: int, end: int) -> Iterator[Event |
 
 
 def _rows(path: Path, time: str, start: int, end: int) -> list[dict[str, Any]]:
-    """The rows of a period, which are sorted by that time; times are UTC µs."""
+    """Reads the rows in [start, end) from a file sorted by ``time``. Timestamps are UTC µs."""
     table = _times_as_integers(pq.read_table(path))
     mask = pc.and_(pc.greater_equal(table[time], start), pc.less(table[time], end))
     return list(table.filter(mask).to_pylist())
@@ -117,7 +117,10 @@ def _times_as_integers(table: pa.Table) -> pa.Table:
     return table.cast(pa.schema(fields))
 
 
-def _micros(moment: datetime) -> int:
-    if moment.tzinfo is None:
-        raise BadInput(f"{moment.isoformat()} has no time zone", "Add one, such as +00:00 for UTC.")
-    return (moment - _EPOCH) // timedelta(microseconds=1)
+def _micros(timestamp: datetime) -> int:
+    if timestamp.tzinfo is None:
+        raise BadInput(
+            f"timestamp {timestamp.isoformat()} has no time zone",
+            "Add an offset, such as +00:00 for UTC.",
+        )
+    return (timestamp - _EPOCH) // timedelta(microseconds=1)

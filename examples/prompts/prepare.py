@@ -1,7 +1,8 @@
-"""Writes the prompts of the package ``bastioncorpus`` to a Parquet file.
+"""Exports the prompts in the ``bastioncorpus`` package to a Parquet file.
 
-Run it with ``python -m tondo.examples.prompts.prepare FILE``. The corpus has no times, so each
-prompt gets an hour of its own.
+The corpus has no timestamps, so prompts are assigned synthetic timestamps one hour apart.
+
+Usage: ``python -m tondo.examples.prompts.prepare FILE``
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def prepare(path: Path) -> int:
-    """Writes the file and returns the number of prompts."""
+    """Writes the prompts to a Parquet file and returns the row count."""
     from bastioncorpus import load_corpus
 
     rows = [

@@ -22,7 +22,7 @@ def capacity(
     features: Annotated[int, typer.Option(min=1, help="Features read per prediction.")] = 28,
     views: Annotated[
         int | None,
-        typer.Option(min=1, help="Feature views read.  [default: one per six features]"),
+        typer.Option(min=1, help="Number of feature views.  [default: one per six features]"),
     ] = None,
     entities: Annotated[
         int, typer.Option(min=1, help="Number of entities per feature view.")
@@ -36,7 +36,7 @@ def capacity(
     ] = None,
     models: Annotated[int, typer.Option(min=1, help="Number of deployed models.")] = 1,
     model_bytes: Annotated[
-        int, typer.Option(min=1, help="Memory per model; 100 trees take 82 kB.")
+        int, typer.Option(min=1, help="Memory per model in bytes; 100 trees use 82 kB.")
     ] = 82_000,
     log_rate: Annotated[
         float | None,
@@ -46,7 +46,8 @@ def capacity(
     ] = None,
     events_per_s: Annotated[float, typer.Option(min=0, help="Stream events per second.")] = 0,
     event_bytes: Annotated[
-        float | None, typer.Option(min=1, help="Size of one event.  [default: a card payment]")
+        float | None,
+        typer.Option(min=1, help="Event size in bytes.  [default: size of a card payment]"),
     ] = None,
     retention: Annotated[str, typer.Option(help="Retention period for events and logs.")] = "30d",
     availability: Annotated[
@@ -62,7 +63,7 @@ def capacity(
     prices: Annotated[
         Path | None, typer.Option(help="A YAML file of node sizes and prices.", exists=True)
     ] = None,
-    json: Annotated[bool, typer.Option("--json", help="The same as -o json.")] = False,
+    json: Annotated[bool, typer.Option("--json", help="Alias for -o json.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Estimate the nodes, storage, costs and bottlenecks for a workload."""
@@ -77,7 +78,7 @@ def capacity(
 
     settings = load_settings()
     with usage():
-        measurements, table = load_measurements(measured), load_prices(prices)
+        measurements, price_table = load_measurements(measured), load_prices(prices)
         retention_days = read_duration(retention) / 86_400e6
     load = Workload(
         predictions_per_s=predictions_per_s,
@@ -95,11 +96,11 @@ def capacity(
         availability=availability,
         node_availability=node_availability,
     )
-    plan = make_plan(load, measurements, table, settings)
+    plan = make_plan(load, measurements, price_table, settings)
     show_one(
-        _plan_to_json(load, plan, table.currency),
+        _plan_to_json(load, plan, price_table.currency),
         Output.json if json else output,
-        lambda: "\n".join(lines(load, plan, table)),
+        lambda: "\n".join(lines(load, plan, price_table)),
     )
 
 
@@ -149,7 +150,7 @@ def _plan_to_json(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
             for limit in plan.limits
         ],
         "measured": [
-            {"name": figure.name, "value": figure.value, "source": figure.source}
-            for figure in plan.measured
+            {"name": measurement.name, "value": measurement.value, "source": measurement.source}
+            for measurement in plan.measured
         ],
     }

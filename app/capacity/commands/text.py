@@ -19,9 +19,9 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
     """Yields the report's lines: nodes, reads, storage, limits and measurements."""
     replicas = plan.replicas
     yield (
-        f"{load.predictions_per_s:,.0f} predictions/s, {format_count(load.features, 'feature')} of "
-        f"{format_count(load.views, 'view')}: {format_count(replicas.number, 'replica')}, "
-        f"{replicas.cpu_us:,.0f} µs of CPU time for each prediction"
+        f"{load.predictions_per_s:,.0f} predictions/s, {format_count(load.features, 'feature')} "
+        f"from {format_count(load.views, 'view')}: {format_count(replicas.number, 'replica')}, "
+        f"{replicas.cpu_us:,.0f} µs of CPU time per prediction"
     )
     yield from _format_table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
         [row.kind, _format_node_count(row), _format_node_size(prices.nodes[row.kind]),

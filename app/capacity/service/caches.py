@@ -24,9 +24,9 @@ def hit_probability(rates: Array, ttl_s: Any) -> Array:
 
 @dataclass(frozen=True, slots=True)
 class Popularity:
-    """Entities grouped by popularity, so that a billion of them fit in memory.
+    """An entity popularity distribution, bucketed so that it scales to billions of entities.
 
-    For each group, ``shares`` is the fraction of requests per entity and ``counts`` is the number
+    For each bucket, ``shares`` is the fraction of requests per entity and ``counts`` is the number
     of entities.
     """
 

@@ -37,8 +37,8 @@ class Measurements:
 
     def __getitem__(self, name: str) -> float:
         """Returns a measurement's value and marks it as used."""
-        figure = self.used[name] = self.figures[name]
-        return figure.value
+        measurement = self.used[name] = self.figures[name]
+        return measurement.value
 
 
 def load_measurements(file: Path | None = None) -> Measurements:
@@ -68,7 +68,7 @@ def _read_reports(file: Path) -> list[Mapping[str, Any]]:
     try:
         content = orjson.loads(file.read_bytes())
     except ValueError as error:
-        raise BadInput(f"{file} is not JSON: {error}", _HINT) from None
+        raise BadInput(f"{file} is not valid JSON: {error}", _HINT) from None
     reports = content if isinstance(content, list) else [content]
     for report in reports:
         if not isinstance(report, dict) or not isinstance(report.get("values"), dict):

@@ -45,7 +45,7 @@ def serving_nodes(
     prices: Prices,
     object_store_bytes: int,
 ) -> NodeGroup:
-    """Sizes serving nodes: a core per replica or worker, plus one for HAProxy and Ray."""
+    """Sizes serving nodes at one core per replica or worker, plus one for HAProxy and Ray."""
     node, workers = prices.nodes["serving"], _stream_workers(load, benchmarks)
     processes = replicas.number + workers
     process_bytes = benchmarks["serving.replica_memory_bytes"]
@@ -55,15 +55,15 @@ def serving_nodes(
     max_processes = {
         "CPU": node.cpus - 1.0,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
-        "HAProxy, which has one thread on each node": proxied_per_s
-        * replicas.number
-        / load.predictions_per_s,
+        "HAProxy (one thread per node)": proxied_per_s * replicas.number / load.predictions_per_s,
     }
     reason = min(max_processes, key=lambda name: max_processes[name])
-    number = math.ceil(processes / max(1, math.floor(max_processes[reason])))
-    spare = spare_node_count(number, load.node_availability, load.availability)
+    node_count = math.ceil(processes / max(1, math.floor(max_processes[reason])))
+    spare = spare_node_count(node_count, load.node_availability, load.availability)
     text = f"{reason}: {replicas.number:,} replicas, {workers:,} stream workers"
-    return NodeGroup("serving", number + spare, spare, processes, processes * process_bytes, text)
+    return NodeGroup(
+        "serving", node_count + spare, spare, processes, processes * process_bytes, text
+    )
 
 
 def _stream_workers(load: Workload, benchmarks: Measurements) -> int:
@@ -107,46 +107,54 @@ def store_nodes(
     scale = max(1.0, load.features / load.views / _AGGREGATIONS)
     entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
     size = load.entities * load.views * entity_bytes * _VERSIONS * number
-    needed = {"CPU": cpus / TARGET_LOAD / node.cpus, "disk": size / _usable_disk_bytes(node)}
-    return _size_group("cassandra", needed | {f"{number} copies": number}, cpus, size)
+    nodes_by_resource = {
+        "CPU": cpus / TARGET_LOAD / node.cpus,
+        "disk": size / _usable_disk_bytes(node),
+    }
+    return _size_group("cassandra", nodes_by_resource | {f"{number} copies": number}, cpus, size)
 
 
 def log_nodes(load: Workload, prices: Prices) -> NodeGroup:
     """Sizes Kafka by disk space. Broker CPU usage was not measured."""
     number = replication_factor(load.node_availability, load.availability)
     size = load.events_per_s * load.event_bytes * load.retention_days * DAY_S * number
-    needed = {"disk": size / _usable_disk_bytes(prices.nodes["kafka"]), f"{number} copies": number}
-    return _size_group("kafka", needed, 0, size)
+    nodes_by_resource = {
+        "disk": size / _usable_disk_bytes(prices.nodes["kafka"]),
+        f"{number} copies": number,
+    }
+    return _size_group("kafka", nodes_by_resource, 0, size)
 
 
-def _size_group(kind: Kind, needed: Mapping[str, float], cpus: float, size: float) -> NodeGroup:
+def _size_group(
+    kind: Kind, nodes_by_resource: Mapping[str, float], cpus: float, size: float
+) -> NodeGroup:
     """Sizes a node group by its most constrained resource."""
-    reason = max(needed, key=lambda name: needed[name])
-    return NodeGroup(kind, max(1, math.ceil(needed[reason])), 0, cpus, size, reason)
+    reason = max(nodes_by_resource, key=lambda name: nodes_by_resource[name])
+    return NodeGroup(kind, max(1, math.ceil(nodes_by_resource[reason])), 0, cpus, size, reason)
 
 
 def _usable_disk_bytes(node: NodeType) -> float:
     return _MAX_DISK_UTILIZATION * node.disk_gb * GB
 
 
-def cluster_availability(nodes: int, needed: int, uptime: float) -> float:
-    """Returns the probability that at least ``needed`` independently failing nodes are up."""
+def cluster_availability(nodes: int, required_nodes: int, uptime: float) -> float:
+    """Returns the probability that ``required_nodes`` or more independent nodes are up."""
     if uptime >= 1:
         return 1.0
     log_downtime, log_factorial = math.log1p(-uptime), math.lgamma(nodes + 1)
     return math.fsum(
         math.exp(
-            log_factorial - math.lgamma(lost + 1) - math.lgamma(nodes - lost + 1)
-            + lost * log_downtime + (nodes - lost) * math.log(uptime)
+            log_factorial - math.lgamma(failed_nodes + 1) - math.lgamma(nodes - failed_nodes + 1)
+            + failed_nodes * log_downtime + (nodes - failed_nodes) * math.log(uptime)
         )
-        for lost in range(nodes - needed + 1)
+        for failed_nodes in range(nodes - required_nodes + 1)
     )  # fmt: skip
 
 
-def spare_node_count(needed: int, uptime: float, availability: float) -> int:
+def spare_node_count(required_nodes: int, uptime: float, availability: float) -> int:
     """Returns the minimum number of spare nodes that meets the availability target."""
     count = 0
-    while cluster_availability(needed + count, needed, uptime) < availability:
+    while cluster_availability(required_nodes + count, required_nodes, uptime) < availability:
         count += 1
     return count
 

@@ -91,7 +91,7 @@ def make_plan(load: Workload, benchmarks: Measurements, prices: Prices, settings
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(load, replicas, serving.number, benchmarks, settings.serving),
-        measured=sorted(benchmarks.used.values(), key=lambda figure: figure.name),
+        measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
 
 
@@ -104,12 +104,12 @@ def _find_bottlenecks(
 ) -> list[Bottleneck]:
     """Returns the bottlenecks, highest utilization first."""
     rate, ports = load.predictions_per_s, settings.last_replica_port - settings.first_replica_port
-    logged = rate * load.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
+    writer_load = rate * load.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
     limits = [
         Bottleneck(
-            "the prediction writer", logged, "one process commits the log of all replicas",
-            f"Set serving.log_rate to {_format_floor(load.log_rate / logged)} or less."
-            if logged else "",
+            "the prediction writer", writer_load, "one process commits all prediction logs",
+            f"Set serving.log_rate to {_format_floor(load.log_rate / writer_load)} or less."
+            if writer_load else "",
         ),
         Bottleneck(
             "the event writer", load.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
@@ -132,7 +132,8 @@ def _find_bottlenecks(
             _SPLIT_HINT,
         ),
         Bottleneck(
-            "the nodes of a Ray cluster", nodes / _RAY_NODES, f"Ray is tested with {_RAY_NODES:,}",
+            "the nodes of a Ray cluster", nodes / _RAY_NODES,
+            f"Ray is tested with up to {_RAY_NODES:,} nodes",
             _SPLIT_HINT,
         ),
     ]  # fmt: skip

@@ -53,7 +53,7 @@ class Prices(BaseModel):
 
 
 def load_prices(file: Path | None = None) -> Prices:
-    """Loads the default prices, with overrides from ``file``. Raises BadInput."""
+    """Loads the default prices, with overrides from ``file``. Raises BadInput if invalid."""
     table = _read(_DEFAULTS)
     if file is not None:
         overrides, defaults = _read(file), table["nodes"]
@@ -76,7 +76,7 @@ def _read(file: Path) -> dict[str, Any]:
     try:
         table = read_yaml_text(file.read_text())
     except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise BadInput(f"{file} is not YAML: {error}", _HINT) from None
+        raise BadInput(f"{file} is not valid YAML: {error}", _HINT) from None
     if not isinstance(table, dict):
         raise BadInput(f"{file} must contain a YAML mapping", _HINT)
     return table

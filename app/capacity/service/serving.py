@@ -59,15 +59,17 @@ def plan_replicas(
     Each replica has ``model_bytes`` of memory for models.
     """
     min_replicas = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
-    base, number = _prediction_cpu_us(load, benchmarks), min_replicas
+    base, replica_count = _prediction_cpu_us(load, benchmarks), min_replicas
     for _ in range(_MAX_ITERATIONS):
-        reads = plan_reads(load, popularity, benchmarks, number)
+        reads = plan_reads(load, popularity, benchmarks, replica_count)
         cpu_us = base + reads.cache.client_us + reads.store.client_us
-        needed = max(min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD))
-        if needed <= number:
+        required_count = max(
+            min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD)
+        )
+        if required_count <= replica_count:
             break
-        number = needed
-    return ReplicaEstimate(number, cpu_us, reads)
+        replica_count = required_count
+    return ReplicaEstimate(replica_count, cpu_us, reads)
 
 
 def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
@@ -101,13 +103,13 @@ def plan_reads(
 
 def _estimate_tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> TierLoad:
     """Estimates a tier's load, assuming independent misses and a linear cost per view."""
-    read_by = 1 - (1 - miss_rate) ** views
+    read_fraction = 1 - (1 - miss_rate) ** views
 
     def cost(side: str) -> float:
         one_view_us, five_views_us = (
             benchmarks[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views")
         )
         per_view_us = max(0.0, (five_views_us - one_view_us) / (_MAX_VIEWS - _MIN_VIEWS))
-        return max(0.0, one_view_us - per_view_us) * read_by + per_view_us * views * miss_rate
+        return max(0.0, one_view_us - per_view_us) * read_fraction + per_view_us * views * miss_rate
 
-    return TierLoad(miss_rate, read_by, cost("client"), cost("server"))
+    return TierLoad(miss_rate, read_fraction, cost("client"), cost("server"))

@@ -1,4 +1,4 @@
-"""``tondo deploy``."""
+"""``tondo deploy``: applies a project, then trains and serves its models."""
 
 from __future__ import annotations
 

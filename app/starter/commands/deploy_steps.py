@@ -105,8 +105,8 @@ def _ingest(
     installation: Store | Remote, project: Path, source: str, transcript: _Transcript
 ) -> IngestResult | None:
     """Ingests new data from ``data/SOURCE.*`` and ``data/SOURCE/``, if any files exist."""
-    data, short = project / "data", short_name(source)
-    files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
+    data_folder, file_stem = project / "data", short_name(source)
+    files = sorted([*data_folder.glob(f"{file_stem}.*"), *data_folder.glob(file_stem)])
     if not files:
         return None
     result = installation.ingest(source, files, sync=True)
@@ -136,10 +136,10 @@ def _ensure_champion(
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
         transcript.say(f"# {name}: {metric} {score_text(value)} on the test rows")
-    if changed := [table for table in champion.get("changedTables", ()) if table in tables]:
+    if changed_tables := [table for table in champion.get("changedTables", ()) if table in tables]:
         remark = (
-            f"{name} was trained before the latest load into {', '.join(changed)}. To retrain "
-            f"it: tondo train {family} --promote"
+            f"{name} was trained before the latest load into {', '.join(changed_tables)}. To "
+            f"retrain it: tondo train {family} --promote"
         )
         transcript.read({}, [remark])
     return {"model": name, "metric": metric, "value": value}
@@ -151,7 +151,7 @@ def _train(
     transcript.say(f"tondo train {family} --promote")
     result = installation.train(family, project=project.resolve(), promote=True)
     unused_column_remarks = (
-        [f"the model does not read {', '.join(result['leftOut'])}"] if result["leftOut"] else []
+        [f"the model does not use {', '.join(result['leftOut'])}"] if result["leftOut"] else []
     )
     transcript.read(result, unused_column_remarks)
     if not result["promoted"]:

@@ -23,21 +23,24 @@ def init(
     # The shell expands --data *.csv. The option takes the first file, and the rest end up here.
     more: Annotated[list[Path] | None, typer.Argument(metavar="FILES", hidden=True)] = None,
     template: Annotated[
-        str, typer.Option("--template", "-t", help="classification, regression or network.")
+        str,
+        typer.Option(
+            "--template", "-t", help="Project template: classification, regression or network."
+        ),
     ] = "classification",
     data: Annotated[
         list[Path] | None,
-        typer.Option(metavar="FILES", help="Your own files or folder, instead of sample data."),
+        typer.Option(metavar="FILES", help="Data files or folder to use instead of sample data."),
     ] = None,
     predict: Annotated[str, typer.Option(metavar="COLUMN", help="The label column.")] = "",
     time: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="COLUMN", help="The event time: a column, date,time, year,month, or none."
+            metavar="COLUMN", help="Event time column(s), such as date,time or year,month, or none."
         ),
     ] = None,
     ahead: Annotated[
-        str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
+        str, typer.Option(metavar="DURATION", help="The forecast horizon, such as 7d.")
     ] = "",
     key: Annotated[
         list[str] | None,
@@ -55,7 +58,10 @@ def init(
     ] = None,
     within: Annotated[
         list[str] | None,
-        typer.Option(metavar="ID=SCOPE", help="The scope of an id: a column, file, or none."),
+        typer.Option(
+            metavar="ID=SCOPE",
+            help="The scope in which an id is unique: a column name, file, or none.",
+        ),
     ] = None,
     ids: Annotated[
         list[str] | None,

@@ -1,4 +1,4 @@
-"""Features of the customer and the order when the order is placed."""
+"""Customer and order features that are available at checkout."""
 
 from datetime import datetime
 
@@ -32,7 +32,7 @@ buying = f.FeatureView(
     "buying",
     entity=customer,
     source=orders,
-    description="How much a customer has been buying.",
+    description="Recent purchases per customer.",
     features={
         "orders_30d": f.count().over(f.days(30)),
         "mean_amount_30d": f.mean(f.col("amount")).over(f.days(30)),
@@ -43,14 +43,14 @@ returning = f.FeatureView(
     "returning",
     entity=customer,
     source=returns,
-    description="How often a customer has sent orders back.",
+    description="Recent returns per customer.",
     features={"returns_30d": f.count().over(f.days(30))},
     hop=f.hours(1),
 )
 basket = f.RequestView(
     "basket",
     request={"amount": float, "items": int},
-    description="The order itself, from the request.",
+    description="Order attributes supplied in the request.",
     features={
         "amount": f.col("amount"),
         "items": f.col("items"),

@@ -1,4 +1,4 @@
-"""Tests of features on rows in memory. Run them with pytest."""
+"""Unit tests for the feature definitions, using in-memory data. Run them with pytest."""
 
 from datetime import UTC, datetime
 
@@ -8,7 +8,7 @@ NOON = datetime(2026, 1, 10, 12, tzinfo=UTC)
 
 
 def test_only_earlier_orders_count() -> None:
-    """An order placed exactly at the time of the query does not count."""
+    """An order placed exactly at the query time is excluded."""
     order = {"customer_id": "c1", "items": 1, "returned": None}
     rows = [
         {**order, "order_id": "a", "amount": 20.0, "ordered_at": NOON.replace(hour=9)},

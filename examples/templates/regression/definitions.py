@@ -1,4 +1,4 @@
-"""Features of the courier and the parcel at pick-up."""
+"""Courier and parcel features that are available at pickup."""
 
 from datetime import datetime
 
@@ -25,7 +25,7 @@ pace = f.FeatureView(
     "pace",
     entity=courier,
     source=deliveries,
-    description="How fast a courier has been.",
+    description="Recent delivery speed per courier.",
     features={
         "deliveries_24h": f.count().over(f.hours(24)),
         "minutes_per_km_7d": f.mean(f.col("minutes") / f.col("distance_km")).over(f.days(7)),
@@ -35,7 +35,7 @@ pace = f.FeatureView(
 parcel = f.RequestView(
     "parcel",
     request={"distance_km": float},
-    description="The parcel itself, from the request.",
+    description="Parcel attributes supplied in the request.",
     features={
         "distance_km": f.col("distance_km"),
         "usual_minutes": f.col("distance_km") * f.ref("pace:minutes_per_km_7d"),

@@ -1,4 +1,4 @@
-"""Lists the assumptions behind a drafted model's score that the data cannot verify."""
+"""Lists the unverifiable assumptions that a drafted model's score relies on."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.trial_model import TrialModel
 from tondo.app.starter.service.draft.views import Facts, History
 
-HEADING = "The score is too high unless these assumptions hold, which the data cannot prove:"
+HEADING = "The score relies on these assumptions, which cannot be verified from the data:"
 
 
 def column_assumptions(
@@ -25,33 +25,34 @@ def column_assumptions(
     screening: Screening,
 ) -> Iterator[str]:
     """Yields the assumptions about a model's input columns, each with a remedy."""
-    strongest = _strongest_columns(main, inputs, related, screening)
+    top_columns = _strongest_columns(main, inputs, related, screening)
     if inputs:
         label = screening.evidence.outcome.column.name
-        names = [name for name in strongest if name in inputs]
+        names = [name for name in top_columns if name in inputs]
         yield (
-            f"The columns that requests supply are known before {label} "
-            f"is{_strongest_clause(names)}. If not, remove the column from definitions.py."
+            f"All request columns are available before {label} is "
+            f"known{_strongest_clause(names)}. If not, remove the column from definitions.py."
         )
     if tables := [*dict.fromkeys(_untimed_tables(views, screening))]:
-        names = [name for name in strongest if name.rpartition(".")[0] in tables]
+        names = [name for name in top_columns if name.rpartition(".")[0] in tables]
         yield (
-            f"The rows and values of {_join_names(tables)} existed, unchanged, before each outcome"
-            f"{_strongest_clause(names)}. If not, add the time at which each row was "
-            "written, or leave "
-            "the table out of --data."
+            f"The rows in {_join_names(tables)} were final before each "
+            f"outcome{_strongest_clause(names)}. If not, add a column with each row's write time, "
+            "or remove the table from --data."
         )
-    timed = {view.table.name: view for view in views if view.time and view.table.name != main.name}
-    yield from map(_final_values_assumption, timed.values())
+    timed_views = {
+        view.table.name: view for view in views if view.time and view.table.name != main.name
+    }
+    yield from map(_final_values_assumption, timed_views.values())
 
 
 def _final_values_assumption(view: History | Facts) -> str:
     validity = find_validity(view.table, view.keys)
-    ends = [] if validity else completion_times(view.table, view.time)
-    later = f", and not written at {' or '.join(ends)}" if ends else ""
+    end_columns = [] if validity else completion_times(view.table, view.time)
+    update_clause = f", and not updated at {' or '.join(end_columns)}" if end_columns else ""
     return (
-        f"The values that the model reads from {view.table.name} were final at its {view.time}"
-        f"{later}. If not, remove their features from definitions.py."
+        f"The values that the model reads from {view.table.name} were final as of "
+        f"{view.time}{update_clause}. If not, remove their features from definitions.py."
     )
 
 
@@ -64,7 +65,7 @@ def label_assumption(
     """
     if is_feature:
         return (
-            f"The value of {label} is known at its {time}, since later rows use it as a feature. "
+            f"The value of {label} is known as of {time}, since later rows use it as a feature. "
             "If not, add the delay to --ahead."
         )
     if gap:
@@ -72,10 +73,12 @@ def label_assumption(
             f"The value of {label} is known within {duration_text(gap)} of its {time}. If not, "
             "increase GAP in model.py."
         )
-    same = f", in which the same {' and '.join(subjects[0])} recurs" if subjects else ""
+    entity_clause = (
+        f" (the same {' and '.join(subjects[0])} occurs in several periods)" if subjects else ""
+    )
     return (
-        f"The value of {label} is known before the start of the split's next period{same}. If it "
-        "takes longer, end train= and validate= in model.py that much earlier."
+        f"The value of {label} is known before the next split period starts{entity_clause}. If "
+        "labels arrive later, move the end of train= and validate= in model.py back by that delay."
     )
 
 

@@ -1,4 +1,4 @@
-"""The calendar features of a drafted project, in the local time of its data."""
+"""Generates a drafted project's calendar features in the data's local time zone."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tondo.features.durations import DAY, HOUR
 def calendar_features(table: Table, time: str) -> dict[str, str]:
     """Returns the applicable weekday, hour and month expressions, keyed by name."""
     zone = table.local_zone or table.format.zone or "UTC"
-    instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
-    local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
+    timestamps = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
+    local = np.asarray(pc.local_timestamp(timestamps).cast(pa.int64()))
     local = local[is_plausible(local)]
     period = stamped_period(table.columns[time], zone)
     parts = ["weekday"] if period in ("", "day") else []
@@ -35,10 +35,10 @@ def duplicates_calendar_feature(table: Table, time: str, part: str) -> bool:
     """Checks whether an existing column duplicates the calendar feature ``part``."""
     if part not in table.columns:
         return False
-    instants = table.columns[time].values.cast(
+    timestamps = table.columns[time].values.cast(
         pa.timestamp("us", table.local_zone or table.format.zone or "UTC")
     )
-    values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](instants)
+    values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](timestamps)
     column = table.columns[part]
     return column.is_key and count_groups(group_codes([column.values, values])) <= column.distinct
 
@@ -51,7 +51,7 @@ def calendar_notes(table: Table, time: str) -> Iterator[str]:
             "their hour feature is wrong and they sort before other rows from the same day."
         )
     if time and table.local_zone and table.local_zone != table.format.zone:
-        yield f"Calendar features use the time in {table.local_zone}."
+        yield f"Calendar features use local time in {table.local_zone}."
     elif time and (table.zone or table.format.zone is None):
         if not (parts := ", ".join(calendar_features(table, time))):
             return

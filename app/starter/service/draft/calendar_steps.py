@@ -47,7 +47,7 @@ def steady_lag(lengths: Floats, ahead: int) -> int:
 
 
 def with_steady_windows(history: History, main: Table, time: str, lag: int) -> History:
-    """Aligns a history's windows to mid-step if both tables use calendar steps."""
+    """Moves window boundaries midway between rows if both tables use calendar intervals."""
     if not history.windows:
         return history
     months = _months_per_step(step_lengths(history.table, history.keys, history.time))
@@ -65,7 +65,7 @@ def with_steady_windows(history: History, main: Table, time: str, lag: int) -> H
 
 
 def _months_per_step(lengths: Floats) -> int:
-    """Returns the typical step in calendar months, or 0 for steps such as four weeks."""
+    """Returns the typical row interval in months, or 0 if it is not whole calendar months."""
     is_whole = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
     if not len(lengths) or is_whole.mean() < _NEARLY_ALL:
         return 0

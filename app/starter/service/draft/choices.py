@@ -177,7 +177,7 @@ def choose(
         screening.note(_series_note(main, series, time))
         if not series:
             main, series = main.as_one_series(), (SERIES,)
-            routes.changes.setdefault(name, []).append(f"has the column {SERIES} as its key")
+            routes.changes.setdefault(name, []).append(f"adds the key column {SERIES}")
         ids |= set(series)
         lag = steady_lag(step_lengths(main, series, time), ahead)
         for note in forecast_notes(main, series, time, ahead, lag):
@@ -225,11 +225,13 @@ def choose(
     elif reads_label:
         quantities.insert(0, label)
     elif ahead:
-        screening.note(f"Earlier values of {label} are not read: its horizon exceeds --ahead.")
+        screening.note(
+            f"Earlier values of {label} are not used: the label's horizon exceeds --ahead."
+        )
     elif entity_keys:
         screening.note(
-            f"Earlier values of {label} are not read, as the data does not say when they became "
-            "known. To use them, add a table with each label and its arrival time."
+            f"Earlier values of {label} are not used, because their arrival times are unknown. To "
+            "use them, add a table with each label and its arrival time."
         )
     facts = [_without_suspects(each, screening) for each in facts]
     histories = [
@@ -244,7 +246,7 @@ def choose(
     if by and not subject and main.is_complete and repeat_by_chance(main, by):
         by = [unused_name("row_number", main.columns)]
         main = with_row_number(main, by[0])
-        routes.changes.setdefault(name, []).append(f"has {by[0]}, by which rows are split")
+        routes.changes.setdefault(name, []).append(f"adds the column {by[0]} for splitting rows")
         split_notes = [random_split_note(main, by)]
     if time and by and not guidance.key and _has_one_time(main, by, time):
         by, split_notes = [], []  # a split by time keeps such rows together too
@@ -289,7 +291,7 @@ def choose(
         screening.note(note)
     for column in inputs:
         if "<" in main.columns[column].dtype:
-            screening.note(f"{column} has lists, and the model reads only their length.")
+            screening.note(f"{column} contains lists; the model uses only their length.")
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
                 f"The model is tested on {column} values that it has seen in training. "
@@ -376,10 +378,12 @@ def _series_note(main: Table, series: Sequence[str], time: str) -> str:
     if not series:
         return f"{main.name} is a single series."
     count = count_groups(key_codes(main, series))
-    repeats = "" if is_unique(main, [*series, time]) else f", some with several rows at one {time}"
+    duplicates_clause = (
+        "" if is_unique(main, [*series, time]) else f", some with multiple rows per {time}"
+    )
     return (
-        f"{main.name} has {count:,} series, one for each {' and '.join(series)}{repeats}. "
-        "Use --key to choose other columns."
+        f"{main.name} has {count:,} series, one for each "
+        f"{' and '.join(series)}{duplicates_clause}. Use --key to choose other columns."
     )
 
 
@@ -391,17 +395,19 @@ def _note_unplanned(
     screening: Screening,
 ) -> None:
     """Records why each column's current value is excluded from a forecast."""
-    past = {name for each in histories if each.table.name == main.name for name in each.numbers}
+    lagged_columns = {
+        name for each in histories if each.table.name == main.name for name in each.numbers
+    }
     for name in names:
         reason = "it may not be known that far ahead"
         if is_calendar_part(name):
-            reason = "it seems to be part of the row's time"
-        elif name in past:
-            reason += ", so only its past is used"
-        elif len(past) >= _MAX_NUMERIC_COLUMNS and is_number(main.columns[name]):
+            reason = "it seems to be part of the event time"
+        elif name in lagged_columns:
+            reason += ", so only its past values are used"
+        elif len(lagged_columns) >= _MAX_NUMERIC_COLUMNS and is_number(main.columns[name]):
             reason += (
-                f", and init reads the past of only {_MAX_NUMERIC_COLUMNS} columns; add more in "
-                "definitions.py"
+                f", and init creates lag features for at most {_MAX_NUMERIC_COLUMNS} columns; add "
+                "more in definitions.py"
             )
         hint = f". If it is known in advance, add --keep {name}"
         screening.leave_out(main.name, name, "it is an id" if name in ids else reason + hint)
@@ -416,8 +422,12 @@ def _find_entity_keys(
 ) -> list[tuple[str, ...]]:
     """Returns the keys of entities, such as customers, that appear in several rows."""
     sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
-    recurring = [n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _MIN_EVENTS]
-    keys = [ids[name] for name in sorted(recurring, key=lambda name: -sizes[name])[:_MAX_HISTORIES]]
+    recurring_ids = [
+        n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _MIN_EVENTS
+    ]
+    keys = [
+        ids[name] for name in sorted(recurring_ids, key=lambda name: -sizes[name])[:_MAX_HISTORIES]
+    ]
     key = _with_tenants(subject.key if subject else (), ids)
     if key and count_groups(key_codes(main, key)) <= main.rows / _MIN_EVENTS:
         return list(dict.fromkeys([*keys, key]))
@@ -440,19 +450,21 @@ def _choose_split(
         by = [] if time else row_identity(main, outcome.column)
         return by, [random_split_note(main, by)] if by else []
     reason = (
-        f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
+        f", because they tend to have the same {outcome.column.name}"
+        if subject.has_one_outcome
+        else ""
     )
     notes = [*group_split_notes(main, subject.key, reason)]
     if not time:
         notes.append(
-            f"No column of {main.name} is used as its time, so the score says nothing about later "
-            "periods. If it has one, add --time COLUMN."
+            f"{main.name} has no event time, so the score may not apply to future data. To set "
+            "the event time, add --time COLUMN."
         )
     return subject.key, notes
 
 
 def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
-    """Checks whether each group's rows share one time, like the lines of an order."""
+    """Checks whether all rows in each group have the same timestamp, as order lines do."""
     is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
     return not is_finer and main.columns[time].distinct >= _MANY_VALUES
 
@@ -460,7 +472,7 @@ def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
 def _without_group_names(
     main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
 ) -> list[str]:
-    """Removes an input that only identifies the split's groups."""
+    """Removes the split's group key from the inputs if it looks like a plain id."""
     column = main.columns[key[0]]
     if len(key) > 1 or len(inputs) == 1 or column.name not in inputs or not column.is_key:
         return list(inputs)
@@ -481,7 +493,7 @@ def _inputs(
     lookup_only: Collection[str],
     screening: Screening,
 ) -> Iterator[str]:
-    """Yields the columns that requests supply. Ids qualify only if they have few values."""
+    """Yields the request input columns. Only low-cardinality ids are included."""
     for name in columns:
         column = main.columns[name]
         is_split_key = name in by and len(by) == 1
@@ -491,8 +503,8 @@ def _inputs(
             yield name
         elif name not in keys:
             is_doubtful = column.dtype == "int" and not is_id_name(name)
-            as_number = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
-            screening.leave_out(main.name, name, f"it is an id{as_number}")
+            hint = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
+            screening.leave_out(main.name, name, f"it is an id{hint}")
         elif not (is_split_key or is_person_name(name) or column.is_unique):
             screening.note(f"{name} is only used to look up features, and not as a category.")
 
@@ -505,7 +517,7 @@ def _missing_time_error(main: Table) -> BadInput:
                 "so forecasting is not possible",
                 "Add a timestamp to every row (unmerge any merged cells), or remove --ahead.",
             )
-    message = f"{main.name} has no time, so forecasting is not possible"
+    message = f"{main.name} has no event time, so forecasting is not possible"
     return BadInput(message, "Remove --ahead.")
 
 
@@ -516,9 +528,11 @@ def _no_features_error(
     reasons += [f"{name} is not used, because {reason}." for name, reason in unused.items()]
     reasons = reasons or ["Add tables with --data, or predict another column."]
     if time:
-        reasons.append("To forecast it from its earlier values, add a horizon such as --ahead 7d.")
+        reasons.append(
+            "To forecast the target from its earlier values, add a horizon such as --ahead 7d."
+        )
     return BadInput(
-        f"{main.name} has no column from which {outcome.column.name!r} can be predicted",
+        f"{main.name} has no usable feature columns for predicting {outcome.column.name!r}",
         " ".join(reasons),
     )
 
@@ -530,8 +544,8 @@ def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Ch
     for name in prepared:
         if not sources[name][0].is_complete:
             raise BadInput(
-                f"{name} is too large to prepare here: the project needs a copy that "
-                f"{' and '.join(prepared[name])}",
+                f"table {name} is too large to prepare automatically: the project needs a copy "
+                f"that {' and '.join(prepared[name])}",
                 "Make that change in the file, or start with a subset of its rows.",
             )
     return replace(choices, prepared=prepared)

@@ -22,15 +22,18 @@ _COMPACT_CLOCK = r"^([0-5]?\d([0-5]\d)?|[0-2]?\d[0-5]\d[0-5]\d)$"
 
 
 def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
-    """Adds the times of day in ``clock`` to ``date``. Raises BadInput if invalid."""
+    """Combines the ``date`` and ``clock`` columns. Raises BadInput for invalid times of day."""
     if not _has_only_dates(table, date):
-        raise BadInput(f"{date} already has times of day", f"Remove {clock} from --time.")
+        raise BadInput(
+            f"column {date} already includes the time of day", f"Remove {clock} from --time."
+        )
     times = _combine(table, date, clock)
     if times.known < MOSTLY * table.columns[date].known:
         example = table.columns[clock].values.filter(times.values.is_null())[0].as_py()
         raise BadInput(
-            f"{clock} is {'empty' if example is None else repr(example)} in a row of {table.name}, "
-            f"and has a time of day in only {times.known:,} of its {table.rows:,} rows",
+            f"column {clock} in {table.name} contains a valid time of day in only {times.known:,} "
+            f"of {table.rows:,} rows (one value is "
+            f"{'empty' if example is None else repr(example)})",
             f"Format times as 14:30, 14:30:05 or 2:30 PM, or remove {clock} from --time.",
         )
     return _with_times(table, times, clock)
@@ -50,8 +53,8 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
             continue
         if _is_clock_without_colons(column):
             notes.append(
-                f"Check: if {prefix}{name} is the time of day of {date}, write it like 14:30 "
-                f"and add --time {prefix}{date},{name}. Otherwise, same-day rows are unordered."
+                f"Check: if {prefix}{name} is the time of day for {date}, format it as 14:30 and "
+                f"add --time {prefix}{date},{name}. Otherwise, same-day rows are unordered."
             )
         if column.dtype != "str":
             continue
@@ -61,11 +64,14 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
         topics = _DATE_WORDS.sub("", date), _CLOCK_WORDS.sub("", name)
         is_pair = topics[0].strip("_") == topics[1].strip("_") or not topics[1]
         if is_pair and table.is_complete and times.known >= (1 - RARE) * table.rows:
-            hint = f"The time of {table.name} is taken from {date} and {name}. For the date alone,"
+            hint = (
+                f"The event time of {table.name} is built from {date} and {name}. To use only the "
+                "date,"
+            )
             return _with_times(table, times, name, f"{hint} add --time {prefix}{date}.")
         if times.known >= MOSTLY * table.rows:
             option = f"--time {prefix}{date},{name}"
-            notes.append(f"Check: if {name} is the time of day of {date}, add {option}.")
+            notes.append(f"Check: if {name} is the time of day for {date}, add {option}.")
     return replace(table, notes=[*table.notes, *notes[:1]])
 
 
@@ -99,7 +105,7 @@ def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
         notes += (f"{missing:,} rows of {table.name} have no valid {clock}, and are not used.",)
     if _may_lack_am_and_pm(table.columns[clock]):
         notes += (
-            f"Check: {clock} has only the hours 1 to 12, but is read on a 24-hour clock. If some "
+            f"Check: {clock} contains only hours 1 to 12, but is parsed as 24-hour time. If some "
             "rows are from the afternoon, format their times as 2:30 PM.",
         )
     columns = {name: column for name, column in table.columns.items() if name != clock}
@@ -107,6 +113,6 @@ def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
         table,
         columns=columns | {times.name: times},
         steps=(*table.steps, AddTimeOfDay(times.name, clock, table.format.zone or "UTC")),
-        changes=(*table.changes, f"has the time of day from {clock} in {times.name}"),
+        changes=(*table.changes, f"adds the time of day from {clock} to {times.name}"),
         notes=[*table.notes, *notes],
     )

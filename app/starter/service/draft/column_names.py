@@ -54,7 +54,7 @@ def _same_headers_hint(tables: Sequence[Table]) -> str:
         return ""
     return (
         "If these files are parts of one table, move them into a folder data/NAME, and pass "
-        "--data data. Otherwise choose one. "
+        "--data data. Otherwise, specify the table. "
     )
 
 
@@ -110,7 +110,7 @@ def may_refer_to_column(spelling: str, table: str, path: Path, name: str, header
 
 
 def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
-    """Yields a column name with and without its table prefix. Both may contain dots."""
+    """Yields a column name with and without its table prefix, allowing for dots in names."""
     yield spelling
     for dot in re.finditer(r"\.", spelling):
         if _is_named(table, path, spelling[: dot.start()]):

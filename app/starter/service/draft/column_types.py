@@ -61,20 +61,20 @@ def infer_table_types(
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
     values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
-    dated = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
+    date_columns = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
     notes = []
     is_order_named = format.dates is not None
     if format.dates is None:
         order, note = date_order(
-            [(raw, _parse_context(raw, format), values[raw.name]) for raw in dated]
+            [(raw, _parse_context(raw, format), values[raw.name]) for raw in date_columns]
         )
         format = replace(format, dates=order)
         notes += [note] if note else []
     if format.dates in ORDERS:
-        contexts = [(raw, _parse_context(raw, format)) for raw in dated]
+        contexts = [(raw, _parse_context(raw, format)) for raw in date_columns]
         notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
     findings: dict[str, Finding] = {}
-    unread, doubts = [], []
+    unparsed_columns, doubts = [], []
     short = {
         raw.name: texts
         for raw in columns
@@ -92,7 +92,7 @@ def infer_table_types(
                     times = _as_times(raw, format, finding, is_required=True)
             if times is not None and times.dtype is None:
                 doubts += times.notes
-                unread.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
+                unparsed_columns.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
             elif times is not None:
                 finding = replace(
                     times,
@@ -115,25 +115,27 @@ def infer_table_types(
             elif is_time(raw):
                 raise BadInput(reading.problem, reading.remedy)
             else:
-                unread.insert(0, reading)
+                unparsed_columns.insert(0, reading)
                 notes.append(f"Check: {reading.problem}. {reading.remedy}")
         elif (error := findings[raw.name].error) is not None:
-            unread.insert(0, UnreadTime(raw.name, error.what, error.hint))
-        elif all(raw.name != each.column for each in unread) and not is_outcome(raw):
+            unparsed_columns.insert(0, UnreadTime(raw.name, error.what, error.hint))
+        elif all(raw.name != each.column for each in unparsed_columns) and not is_outcome(raw):
             dtype = findings[raw.name].dtype
             if dtype in ("str", "int", "float") and (time := unrecognized_time(raw)):
                 notes.append(f"Check: {time.problem}. {time.remedy}")
-                unread += [time] if dtype == "str" else []  # numbers are usable as they are
+                unparsed_columns += (
+                    [time] if dtype == "str" else []
+                )  # numbers are usable as they are
         notes += findings[raw.name].notes
-        if raw.parts and all(raw.name != time.column for time in unread):
+        if raw.parts and all(raw.name != time.column for time in unparsed_columns):
             notes += filter(None, [unread_number_note(raw, values[raw.name], findings[raw.name])])
     if not any(finding.dtype == "time" for finding in findings.values()):
         notes += doubts
-    return TableTypes(findings, format, notes, unread)
+    return TableTypes(findings, format, notes, unparsed_columns)
 
 
 def _parse_context(raw: RawColumn, format: Format) -> Column:
-    """Returns the context for trial conversions. The time zone is checked later."""
+    """Returns the context for test-parsing a column. The time zone is validated later."""
     format = replace(format, times=format.times or "UTC")
     return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
 
@@ -164,11 +166,13 @@ def _infer_from_typed(raw: RawColumn, values: pa.Array) -> Finding:
     if dtype and dtype.startswith("map"):
         return Finding(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
-        return Finding(None, "it has lists of objects. Store those as the rows of a separate file.")
+        return Finding(
+            None, "it contains lists of objects. Store the objects as rows in a separate file."
+        )
     if pa.types.is_duration(values.type):
-        return Finding(None, "it has durations. Store them as numbers, such as seconds.")
+        return Finding(None, "it contains durations. Store them as numbers, such as seconds.")
     if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
-        return Finding(None, "it has integers of 2^63 or more. Store them as text or floats.")
+        return Finding(None, "it contains integers of 2^63 or more. Store them as text or floats.")
     if pa.types.is_float64(values.type) and are_whole(values):
         # pandas stores whole numbers as floats as soon as one is missing.
         has_gaps = values.null_count or values.is_nan().true_count
@@ -189,9 +193,8 @@ def _infer_from_text(
     if finding is not None and finding.dtype != "str":
         if is_outcome and pc.equal(raw.texts(), "None").true_count:
             finding.notes.append(
-                f"Check: {raw.name} has 'None' ({raw.location_of('None')}), which is read "
-                "as unknown. "
-                "If it means zero, write 0."
+                f"Check: {raw.name} contains 'None' ({raw.location_of('None')}), which is read as "
+                "null. If it means zero, replace it with 0."
             )
         return finding
     if is_time:
@@ -215,7 +218,7 @@ def _plain_type(column: Column, texts: pa.Array) -> str | None:
 def _as_times(
     raw: RawColumn, format: Format, finding: Finding, *, is_required: bool
 ) -> Finding | None:
-    """Tries to read a numeric column as times. Raises BadInput on failure if required."""
+    """Parses a numeric column as timestamps. If ``is_required``, failure raises BadInput."""
     if finding.unit or finding.dtype is None:
         return None
     column = _parse_context(raw, format)
@@ -232,12 +235,12 @@ def _as_times(
         hint = "If they are Unix timestamps, specify the unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _MIN_EPOCH_SECONDS:
             hint = (
-                "Pass a date column, or a four-digit year and its other parts, as in "
-                "--time year,month. To continue without a time, use --time none."
+                "Pass a date column, or date part columns starting with a four-digit year, as in "
+                "--time year,month. To continue without an event time, use --time none."
             )
         raise BadInput(
-            f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "
-            "are not recognized as times",
+            f"{raw.files[0].name}: cannot parse numbers such as {numbers.drop_null()[0]} in "
+            f"column {raw.name} as timestamps",
             hint,
         )
     return times
@@ -248,9 +251,9 @@ def _times_with_gaps(
 ) -> Finding | None:
     """Parses numbers as timestamps, tolerating placeholders and a few invalid values."""
     is_placeholder = are_placeholders(numbers)
-    if not len(real := numbers.filter(pc.invert(is_placeholder)).drop_null()):
+    if not len(real_values := numbers.filter(pc.invert(is_placeholder)).drop_null()):
         return None
-    is_invalid = pc.is_in(numbers, invalid_time_numbers(real))
+    is_invalid = pc.is_in(numbers, invalid_time_numbers(real_values))
     is_unusable = pc.or_(is_placeholder, is_invalid)
     if not is_unusable.true_count or is_invalid.true_count > RARE * len(numbers):
         return None
@@ -261,8 +264,8 @@ def _times_with_gaps(
         return times if is_unusable.true_count <= RARE * len(numbers) else None
     if raw.typed:  # a source's read_as= only applies to text
         raise BadInput(
-            f"{raw.files[0].name}: {raw.name} has times such as {valid.drop_null()[0]}, but also "
-            f"{numbers.filter(is_unusable)[0]}",
+            f"{raw.files[0].name}: column {raw.name} mixes timestamps such as "
+            f"{valid.drop_null()[0]} with invalid values such as {numbers.filter(is_unusable)[0]}",
             "Use null for missing timestamps.",
         )
     times.read_as_empty(raw, raw.texts().filter(is_unusable).unique().to_pylist(), "not a time")

@@ -1,4 +1,4 @@
-"""Finds values, such as ratings, that may only be written when a linked event ends."""
+"""Detects values, such as ratings, that may not be set until a linked event completes."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class OpenRows:
         if not is_open.any():
             return ""
         if column.name in self._companions:
-            return f"it tells whether there is a {self._end}, which can come after the prediction"
+            return f"it reveals whether {self._end} is set, which can happen after the prediction"
         noise_threshold = _STANDARD_ERRORS / np.sqrt(is_open.sum())
         for values in _numeric_encodings(column):
             sums = _sums(self._begun, values) - _sums(self._ended, values)
@@ -70,7 +70,7 @@ class OpenRows:
             if any(abs(correlation(means, each)) > noise_threshold for each in outcomes[is_open].T):
                 return (
                     f"it may be written at {self._end}, and it predicts the outcome in rows whose "
-                    f"{self._end} was still to come"
+                    f"{self._end} was still in the future"
                 )
         return ""
 

@@ -52,7 +52,7 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
     units = [unit or usual for unit, usual in zip(units, itertools.cycle(COMBINATIONS[0]))]
     if sorted(units) not in map(sorted, COMBINATIONS):
         raise BadInput(
-            f"{', '.join(names)} cannot be combined into a time",
+            f"columns {', '.join(names)} cannot be combined into a timestamp",
             "List the year first, then a quarter, a week, or month, day, hour and minute, as in "
             "--time year,month,day.",
         )
@@ -61,12 +61,13 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
         row = int(np.flatnonzero(np.isnan(numbers(parts.values)))[0])
         example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
         raise BadInput(
-            f"many rows of {table.name} have no valid time in {parts}, such as where {example}",
+            f"cannot build a timestamp from {parts} for many rows of {table.name} (for example, "
+            f"{example})",
             "Use four-digit years and month names or numbers (1-12), or choose other columns.",
         )
     if is_main and parts.values.distinct < _MIN_TIMES:
         raise BadInput(
-            f"{table.name} has fewer than {_MIN_TIMES} different times in {parts}",
+            f"{table.name} has fewer than {_MIN_TIMES} distinct timestamps in {parts}",
             "Each split needs at least one distinct timestamp. Add rows, or use --time none.",
         )
     return _add_event_time(table, parts)
@@ -85,7 +86,7 @@ def with_main_time(
         for parts in candidates[:1]:
             distance = np.abs(numbers(parts.values) - numbers(table.columns[time]))
             if _is_clearly_event_time(table, parts) and (distance > 366 * DAY).mean() > 0.2:
-                note = f"Check: if the time of a row is in {parts}, not {time}, add"
+                note = f"Check: if the event time is in {parts} rather than {time}, add"
                 table = replace(table, notes=[*table.notes, f"{note} {parts.option()}."])
         return table, time
     for parts in candidates:
@@ -94,20 +95,22 @@ def with_main_time(
     if not candidates:
         return table, ""
     parts = candidates[0]
-    doubt = f"{table.name} may have the time of its rows in {parts}"
+    suggestion = f"the event time of {table.name} may be in {parts}"
     if parts.values.distinct < _MIN_TIMES:
         note = (
-            f"Check: {doubt}, but too few times for a time-based split. "
-            "The score may not apply to later periods."
+            f"Check: {suggestion}, but there are too few distinct timestamps for a time-based "
+            "split. The score may not apply to later periods."
         )
-    elif guidance.confirms(f"{doubt}. Is that the event time?"):
+    elif guidance.confirms(f"Use {parts} as the event time of {table.name}?"):
         return _add_event_time(table, parts)
     elif is_forecast:
-        raise BadInput(f"{doubt}, and --ahead needs a time", f"If so, add {parts.option()}.")
+        raise BadInput(
+            f"--ahead requires an event time; {suggestion}", f"If so, add {parts.option()}."
+        )
     else:
         note = (
-            f"Check: {doubt}. If so, add {parts.option()}: rows are now split at random, so the "
-            "score may be too high for future rows."
+            f"Check: {suggestion}. If so, add {parts.option()}: rows are currently split at "
+            "random, so the score may be too high for future rows."
         )
     return replace(table, notes=[*table.notes, note]), ""
 
@@ -120,8 +123,8 @@ def with_linked_time(table: Table) -> Table:
             hint = f"If that is not the event time, add --time {table.name}=none."
             return _add_event_time(table, parts, hint)[0]
     notes = [
-        f"Check: if {table.name} has the time of its rows in {parts}, add "
-        f"{parts.option(table.name)}, so that future rows are excluded."
+        f"Check: if the event time of {table.name} is in {parts}, add {parts.option(table.name)}, "
+        "so that future rows are excluded."
         for parts in candidates[:1]
     ]
     return replace(table, notes=[*table.notes, *notes])
@@ -129,10 +132,10 @@ def with_linked_time(table: Table) -> Table:
 
 def _add_event_time(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
     name = unused_name("event_time", {*table.columns, *table.left_out})
-    notes = [f"The time of {table.name} is taken from {parts}. {hint}"] if hint else []
+    notes = [f"The event time of {table.name} is built from {parts}. {hint}"] if hint else []
     notes += other_calendar_notes(table, parts)
     if missing := table.rows - parts.values.known:
-        notes.append(f"{missing:,} rows of {table.name} have no valid time, and are not used.")
+        notes.append(f"{missing:,} rows of {table.name} have no valid timestamp and are skipped.")
     return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name
 
 

@@ -29,7 +29,7 @@ _SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
 
 
 def coverage_notes(choices: Choices) -> Iterator[str]:
-    """Warns about periods with missing rows, matches or values, or a different unit."""
+    """Warns about periods with missing rows, failed joins, null values or a change of unit."""
     main, time = choices.main, choices.time
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
@@ -65,20 +65,22 @@ def _gap_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     typical_gap = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
     is_regular = typical_gap < 1.2 * gaps.min()
     min_gap = max((1.5 if is_regular else 4) * typical_gap, _MIN_GAP_FRACTION * (end - start))
-    holes = []
+    missing_periods = []
     if times[0] - start > min_gap and (predictions < times[0]).mean() > _MIN_GAP_FRACTION:
-        holes.append(f"before {_format_date(times[0])}")
+        missing_periods.append(f"before {_format_date(times[0])}")
     overlaps = np.minimum(times[1:], end) - np.maximum(times[:-1], start)
     for index in np.flatnonzero(overlaps > min_gap)[:3]:
-        holes.append(f"between {_format_date(times[index])} and {_format_date(times[index + 1])}")
+        missing_periods.append(
+            f"between {_format_date(times[index])} and {_format_date(times[index + 1])}"
+        )
     if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _MIN_GAP_FRACTION:
-        holes.append(f"after {_format_date(times[-1])}")
-    if holes:
+        missing_periods.append(f"after {_format_date(times[-1])}")
+    if missing_periods:
         yield (
-            f"Check: {table.name} has no rows {' or '.join(holes)}, but the labels run from "
-            f"{_format_date(start)} to {_format_date(end)}. If its export is incomplete, "
-            "its counts are too low "
-            "and its latest values stale: add the missing rows, and run init again."
+            f"Check: {table.name} has no rows {' or '.join(missing_periods)}, but the labels run "
+            f"from {_format_date(start)} to {_format_date(end)}. If its export is incomplete, its "
+            "counts are too low and its latest values stale: add the missing rows, and run init "
+            "again."
         )
 
 
@@ -122,7 +124,7 @@ def _describe_largest_change(times: Floats, values: pa.Array, *, is_id: bool) ->
 
 
 def _describe_missing_period(times: Floats, is_missing: Mask) -> str:
-    """Describes the longest run of missing values, or returns "" if it may be chance."""
+    """Describes the longest run of missing values, or returns "" if it is not significant."""
     is_timed = is_plausible(times)
     times, is_missing = times[is_timed], is_missing[is_timed]
     if is_missing.all() or not is_missing.any():

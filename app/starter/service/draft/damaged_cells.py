@@ -52,14 +52,18 @@ def _variant_notes(
 ) -> Iterator[str]:
     """Warns if enough distinct strings have the same normalized form."""
     forms, counts = normalized.value_counts().flatten()
-    shared = forms.filter(pc.greater(counts, 1))
-    if len(shared) >= min_pairs:
-        first, second = texts.filter(pc.equal(normalized, shared[0]))[:2].to_pylist()
-        more = f", as do {len(shared) - 1:,} more such pairs" if len(shared) > 1 else ""
+    ambiguous_forms = forms.filter(pc.greater(counts, 1))
+    if len(ambiguous_forms) >= min_pairs:
+        first, second = texts.filter(pc.equal(normalized, ambiguous_forms[0]))[:2].to_pylist()
+        suffix = (
+            f" (as are {len(ambiguous_forms) - 1:,} similar pairs)"
+            if len(ambiguous_forms) > 1
+            else ""
+        )
         yield (
-            f"Check: {raw.location_of(second)}: {raw.name} has {second!r} besides {first!r} "
-            f"({raw.location_of(first)}). They remain distinct{more}. If they are the same value, "
-            "correct the file and run init again."
+            f"Check: {raw.location_of(second)}: {raw.name} contains both {second!r} and {first!r} "
+            f"({raw.location_of(first)}). They are treated as distinct{suffix}. If they are the "
+            "same value, correct the file and run init again."
         )
 
 
@@ -69,12 +73,13 @@ def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
         if not pa.types.is_floating(values.type):
             continue
         floats = values.to_numpy()
-        if len(huge := np.flatnonzero(np.abs(floats) > LARGEST_NUMBER)):
-            cells = ", ".join(f"{floats[row]:g} in row {row + 1}" for row in huge[:3])
-            more = f" (and {len(huge) - 3:,} more)" if len(huge) > 3 else ""
+        if len(huge_rows := np.flatnonzero(np.abs(floats) > LARGEST_NUMBER)):
+            cells = ", ".join(f"{floats[row]:g} in row {row + 1}" for row in huge_rows[:3])
+            suffix = f" (and {len(huge_rows) - 3:,} more)" if len(huge_rows) > 3 else ""
             yield (
-                f"Check: {file}: {name} is {cells}{more}. Such numbers are too large for a model, "
-                "and distort sums and means. Correct or clear those cells, and run init again."
+                f"Check: {file}: {name} is {cells}{suffix}. Such numbers are too large for a "
+                "model, and distort sums and means. Correct or clear those cells, and run init "
+                "again."
             )
 
 

@@ -76,8 +76,10 @@ class DefinitionsFile:
 
     def _new_name(self, *candidates: str) -> str:
         """Reserves the first candidate name that is not a keyword or in use."""
-        free = (word(candidate) for candidate in candidates if word(candidate) not in self._taken)
-        name = next(free, "") or unused_name(word(candidates[-1]), self._taken)
+        available_names = (
+            word(candidate) for candidate in candidates if word(candidate) not in self._taken
+        )
+        name = next(available_names, "") or unused_name(word(candidates[-1]), self._taken)
         self._taken.add(name)
         return name
 

@@ -27,10 +27,10 @@ def dominant_key_notes(choices: Choices) -> Iterator[str]:
     for (table, name), column in columns.items():
         if counts := _suspicious_values(column):
             yield (
-                f"Check: {name} of {table} is {' or '.join(map(repr, counts))} in "
+                f"Check: column {name} in {table} is {' or '.join(map(repr, counts))} in "
                 f"{sum(counts.values()):,} of {len(column.values):,} rows, and is used like any "
-                f"other {name}. If that is a placeholder, unrelated rows are grouped. Clear "
-                "those cells and run init again."
+                f"other {name}. If that is a placeholder, unrelated rows are grouped. Clear those "
+                "cells and run init again."
             )
 
 

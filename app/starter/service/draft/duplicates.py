@@ -51,19 +51,19 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     id_column = next(
         (c.name for c in scalars if _identifies_rows(as_key(take(c, unique_rows)), table)), ""
     )
-    unread = [
+    unreadable_columns = [
         n
-        for n, why in table.left_out.items()
-        if why != NO_VALUES and (is_named_like_an_id(n) or "binary" in why)
+        for n, reason in table.left_out.items()
+        if reason != NO_VALUES and (is_named_like_an_id(n) or "binary" in reason)
     ]
-    if unread and not (id_column and is_own_key(id_column, table.name)):
+    if unreadable_columns and not (id_column and is_own_key(id_column, table.name)):
         # An id that was not read may tell the rows apart.
         id_column, summary = (
             "",
-            f"{summary} apart from {' and '.join(unread)}, which init cannot read",
+            f"{summary}, ignoring {' and '.join(unreadable_columns)}, which init cannot read",
         )
     if should_drop is None and not id_column:
-        if unread and _are_coincidences(rows, names):
+        if unreadable_columns and _are_coincidences(rows, names):
             return table.with_note(f"{summary}. All rows are retained.")
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))
@@ -75,12 +75,12 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     if not (table.is_complete and (should_drop or id_column)):
         fix = f"add {option}=drop" if table.is_complete else "remove them from the files"
         return table.with_note(
-            f"Check: {summary}, and all of them count. If they are copies, counts, sums and the "
-            f"score are wrong: {fix}."
+            f"Check: {summary}. All rows are retained. Accidental duplicates distort counts, sums "
+            f"and the score; to fix this, {fix}."
         )
     note = (
-        f"{summary}, even with the same {id_column}. Duplicates are dropped. "
-        f"To retain them, add {option}=keep."
+        f"{summary} with the same {id_column}. Duplicates are dropped. To retain them, add "
+        f"{option}=keep."
     )
     return _drop_duplicates(rows, unique_rows, names).with_note(
         f"{summary}. Duplicates are dropped." if should_drop else note
@@ -89,11 +89,12 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
 
 def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
     counters = " and ".join(name for name in table.columns if name not in compared)
-    rows = "1 row that equals" if count == 1 else f"{count:,} rows that equal"
+    rows = "1 row" if count == 1 else f"{count:,} rows"
     qualifier = f" apart from {counters}" if counters else ", possibly by chance"
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove them"
     return (
-        f"{table.name} has {rows} an earlier one{qualifier}. All count; if they are copies, {fix}."
+        f"{table.name} has {rows} identical to an earlier row{qualifier}. All rows are retained; "
+        f"if these are duplicates, {fix}."
     )
 
 
@@ -117,17 +118,17 @@ def _identifies_rows(column: Column, table: Table) -> bool:
 
 
 def _are_coincidences(rows: FileRows, names: Sequence[str]) -> bool:
-    """Checks whether chance explains the duplicates, judging by near-duplicates."""
+    """Checks whether duplicates are likely coincidental, based on the near-duplicate rate."""
     codes = [rows.codes([name]) for name in names]
     before = list(accumulate(codes, combine_codes, initial=rows.codes([])))
-    equal, expected, after = count_pairs(before.pop()), 0.0, rows.codes([])
+    equal_pairs, expected, after = count_pairs(before.pop()), 0.0, rows.codes([])
     for name, column_codes in zip(reversed(names), reversed(codes), strict=True):
         if (chance := rows.chance([name])) < _NEARLY_ALL:
-            near_misses = count_pairs(combine_codes(before[-1], after)) - equal
+            near_misses = count_pairs(combine_codes(before[-1], after)) - equal_pairs
             expected = max(expected, near_misses * chance / (1 - chance))
         before.pop()
         after = combine_codes(after, column_codes)
-    return equal <= 1.1 * expected + 4 * math.sqrt(expected)
+    return equal_pairs <= 1.1 * expected + 4 * math.sqrt(expected)
 
 
 def _drop_duplicates(rows: FileRows, unique_rows: Ints, names: Sequence[str]) -> Table:

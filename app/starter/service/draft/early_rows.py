@@ -33,10 +33,10 @@ def recent_row_note(
             continue
         if recent > limit + 4 * (earlier := explained(-2 * length, -length)):
             return (
-                f"Check: the rows of {table} from the last {period} explain {recent:.0%} of the "
-                f"outcome, and those from the {period} before {max(earlier, 0):.0%}. If their "
-                "times are rounded down, backdated or in another zone, the score is too high: "
-                "use each row's arrival time instead."
+                f"Check: rows in {table} from the last {period} explain {recent:.0%} of the "
+                f"outcome, compared with {max(earlier, 0):.0%} for the preceding {period}. If "
+                "their timestamps are rounded down, backdated or in another zone, the score is "
+                "too high: use each row's arrival time instead."
             )
     return ""
 
@@ -47,7 +47,7 @@ def mixed_zone_notes(timed: Sequence[Table]) -> Iterator[str]:
     aware_tables = [table.name for table in timed if not table.zone and table.format.zone is None]
     if naive_tables and aware_tables:
         yield (
-            f"Check: the times of {', '.join(naive_tables)} have no zone, unlike those of "
-            f"{', '.join(aware_tables)}, and are taken as UTC. If they are local, events may be "
+            f"Check: timestamps in {', '.join(naive_tables)} have no time zone, unlike those in "
+            f"{', '.join(aware_tables)}, and are read as UTC. If they are local, events may be "
             "out of order. Specify the time zone, as in --times America/Los_Angeles."
         )

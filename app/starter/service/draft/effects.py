@@ -14,14 +14,16 @@ from tondo.app.starter.service.draft.views import Facts, History
 
 def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str]) -> None:
     """Raises BadInput unless every ``--link`` joins a table that the model uses."""
-    useful = set(routes.previous) - set(unused)
+    used_tables = set(routes.previous) - set(unused)
     for name in reversed(routes.previous):
-        if name in useful:
-            useful.add(routes.previous[name])
+        if name in used_tables:
+            used_tables.add(routes.previous[name])
     for source, target in guidance.links:
         # Two columns are also connected if both are joined with a third.
         joined = equivalent_columns(source, routes.followed)
-        if target in joined and any(b in joined and b[0] in useful for _, b in routes.followed):
+        if target in joined and any(
+            b in joined and b[0] in used_tables for _, b in routes.followed
+        ):
             continue
         tables = [target[0], source[0]]
         reasons = [f"{n} is not used, because {unused[n]}." for n in tables if n in unused]
@@ -47,7 +49,8 @@ def require_key(
     has_view = any(set(view.columns) == set(whole_key) for view in views)
     if guidance.key and set(guidance.key) != set(by) and not has_view:
         raise BadInput(
-            f"--key {','.join(guidance.key)} would have no effect, because no two rows share it",
+            f"--key {','.join(guidance.key)} would have no effect, because the key is unique in "
+            "every row",
             "Pass an entity key that several rows share, or remove --key.",
         )
 

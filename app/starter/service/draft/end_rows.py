@@ -52,7 +52,7 @@ class EndRowLeakDetector:
                 and self._explained_variance(column, others) < variance - 0.1
             ):
                 label = self._outcome.column.name
-                return f"it gives away {label} of the {name} row with the same {self._key}"
+                return f"it leaks {label} from the {name} row with the same {self._key}"
         return ""
 
     def warning(self, column: Column) -> str:
@@ -61,13 +61,16 @@ class EndRowLeakDetector:
         rows = min(self._evidence(last), self._evidence(earlier))
         if rows < _MIN_ROWS:
             return ""
-        new, old = self._explained_variance(column, last), self._explained_variance(column, earlier)
-        if new < max(2 * old, old + 0.05 + 3 / np.sqrt(rows)):
+        last_score, earlier_score = (
+            self._explained_variance(column, last),
+            self._explained_variance(column, earlier),
+        )
+        if last_score < max(2 * earlier_score, earlier_score + 0.05 + 3 / np.sqrt(rows)):
             return ""
         return (
-            f"Check: {column.name} explains {new:.0%} of the outcome in the last row of each "
-            f"{self._key}, but {old:.0%} in earlier rows. If it is updated after an outcome, the "
-            "score is too high: remove it from definitions.py."
+            f"Check: {column.name} explains {last_score:.0%} of the outcome in the last row of "
+            f"each {self._key}, but {earlier_score:.0%} in earlier rows. If it is updated after "
+            "an outcome, the score is too high: remove it from definitions.py."
         )
 
     def _explained_variance(self, column: Column, rows: Ints) -> float:

@@ -81,7 +81,7 @@ def is_update_time(name: str) -> bool:
 
 
 def is_latest(name: str) -> bool:
-    """Checks whether a name suggests a value that events overwrite, like ``last_order_at``."""
+    """Checks whether a column name suggests a most-recent value, such as ``last_order_at``."""
     return bool(_LATEST.search(name))
 
 
@@ -102,7 +102,11 @@ def is_end_of_validity(name: str) -> bool:
 
 def late_time_reason(name: str, time: str) -> str:
     """Returns the reason for omitting a time column that often follows the event time."""
-    hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
+    hint = (
+        ". If it contains two-digit years, expand them to four digits"
+        if _BIRTH.search(name)
+        else ""
+    )
     return f"it is often later than {time}{hint}"
 
 

@@ -43,7 +43,7 @@ def date_order_notes(
     proven = [dates for dates in files if set(dates.by_order) == {order}]
     verified_paths = {dates.path for dates in proven}
     verified_paths |= {dates.path for dates in files if _fits_name(dates, order)}
-    unproven = []
+    ambiguous_paths = []
     for dates in (dates for dates in files if dates.path not in verified_paths):
         peers = [
             each for each in files if each.column == dates.column and each.path in verified_paths
@@ -56,12 +56,12 @@ def date_order_notes(
                 raise BadInput(problem, f"{remedy}. If they are {order}, add --dates {order}.")
             yield f"Check: {problem}. {remedy} unless they are {order}."
         elif not is_named:
-            unproven.append(dates.path)
-    if paths := list(dict.fromkeys(unproven)):
-        more = f" and {len(paths) - 1} more" if paths[1:] else ""
+            ambiguous_paths.append(dates.path)
+    if paths := list(dict.fromkeys(ambiguous_paths)):
+        suffix = f" and {len(paths) - 1} more" if paths[1:] else ""
         yield (
-            f"Check: the dates in {paths[0].name}{more} fit several orders. They are read {order}, "
-            "like those in the other files."
+            f"Check: the dates in {paths[0].name}{suffix} are ambiguous. They are parsed as "
+            f"{order}, like those in the other files."
         )
 
 
@@ -89,9 +89,9 @@ def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> st
             usual_span, int(np.ptp(times)), DAY
         )
         if _fits_name(dates, other):
-            reason = "which fits the file's name"
+            reason = "which matches the file name"
         elif is_too_long:
-            reason = "which is closer to the length of the other files' periods"
+            reason = "which better matches the time span of the other files"
         else:
             continue
         return (

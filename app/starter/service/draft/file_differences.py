@@ -25,8 +25,8 @@ def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> 
                 utf8_texts = [text.encode(encoding).decode() for text in texts.to_pylist()]
                 if utf8_texts and utf8_texts[0] != texts[0].as_py():
                     raise BadInput(
-                        f"{part.file} seems to be UTF-8: as {encoding}, {utf8_texts[0]!r} becomes "
-                        f"{texts[0].as_py()!r}",
+                        f"{part.file} seems to be UTF-8: when decoded as {encoding}, "
+                        f"{utf8_texts[0]!r} becomes {texts[0].as_py()!r}",
                         "Save all files as UTF-8, and remove --encoding.",
                     )
 
@@ -43,8 +43,8 @@ def require_same_decimal_separator(raw: RawColumn) -> None:
             examples.setdefault(separator, f"{fractions[0].as_py()!r} in {part.file}")
     if len(examples) == 2:
         raise BadInput(
-            f"{raw.name} has {examples[',']}, but {examples['.']}",
-            "Save all files of the table with the same decimal separator.",
+            f"column {raw.name} mixes decimal separators: {examples[',']} and {examples['.']}",
+            "Use the same decimal separator in all of the table's files.",
         )
 
 

@@ -20,7 +20,7 @@ _PERIOD = re.compile(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|wee
 
 
 def file_name_notes(table: Table) -> Iterator[str]:
-    """Warns if file names contain a period, region or similar that no column has."""
+    """Warns if file names contain data, such as a period or region, that is not in a column."""
     names = _relative_names(table.files)
     if len(set(names)) < 2 or all(map(_PIECE.search, names)):
         return
@@ -39,8 +39,8 @@ def file_name_notes(table: Table) -> Iterator[str]:
     example = f"file names such as {table.files[0].name}"
     if is_period:
         yield (
-            f"Check: the period in {example} is not used, so {table.name} has no "
-            "time. To use it, add a date column, or put each file into a folder named like "
+            f"Check: the period in {example} is not used, so {table.name} has no event time. To "
+            "use the period, add a date column, or put each file into a folder named like "
             f"{table.name}/period=2025-01-31."
         )
     else:
@@ -73,7 +73,7 @@ def _has_column_with(table: Table, values: set[str]) -> bool:
     for column in table.columns.values():
         if column.is_key and column.distinct == len(values):
             texts = pc.utf8_lower(column.values.unique().drop_null().cast(pa.string())).to_pylist()
-            plain = {re.sub(r"[\W_]", "", text).lstrip("0") for text in texts}
-            if plain == {value.lstrip("0") for value in values}:
+            normalized_values = {re.sub(r"[\W_]", "", text).lstrip("0") for text in texts}
+            if normalized_values == {value.lstrip("0") for value in values}:
                 return True
     return False

@@ -39,14 +39,14 @@ class FileRows:
 
     @cached_property
     def ids(self) -> list[str]:
-        """The columns that are named like an id."""
+        """The columns with id-like names."""
         return [n for n in self.compared if is_named_id(as_key(self.table.columns[n]))]
 
     def file_name(self, row: int) -> str:
         """Returns the name of a row's file, including the folder if it is ambiguous."""
         path = self.table.files[self.files[row]]
-        is_clear = sum(each.name == path.name for each in self.table.files) == 1
-        return path.name if is_clear else f"{path.parent.name}/{path.name}"
+        is_unambiguous = sum(each.name == path.name for each in self.table.files) == 1
+        return path.name if is_unambiguous else f"{path.parent.name}/{path.name}"
 
     def codes(self, names: Sequence[str]) -> Ints:
         """Factorizes the columns into one integer code per row. Nulls compare equal."""
@@ -123,12 +123,14 @@ class FileRows:
 
     def are_equal_by_chance(self, *shared: str) -> bool:
         """Checks whether duplicates are about as common within files as across files."""
-        equal, within = (
+        equal_pairs, equal_pairs_within = (
             count_pairs(self.codes(self.compared)),
             count_pairs(self._in_file(self.compared)),
         )
         pairs, pairs_within = count_pairs(self.codes(shared)), count_pairs(self._in_file(shared))
-        return within > 0 and (equal - within) * pairs_within <= 2 * within * (pairs - pairs_within)
+        return equal_pairs_within > 0 and (
+            equal_pairs - equal_pairs_within
+        ) * pairs_within <= 2 * equal_pairs_within * (pairs - pairs_within)
 
     def _in_file(self, names: Sequence[str]) -> Ints:
         return combine_codes(self.codes(names), self.files)

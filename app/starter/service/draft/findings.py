@@ -49,26 +49,26 @@ class Finding:
     notes: list[str] = field(default_factory=list)
     error: BadInput | None = None
 
-    def read_as_empty(self, raw: RawColumn, texts: Iterable[str], why: str) -> None:
-        """Maps strings to null and adds a note. ``why`` completes "which is …"."""
+    def read_as_empty(self, raw: RawColumn, texts: Iterable[str], reason: str) -> None:
+        """Maps strings to null and adds a note with the reason, such as "probably a typo"."""
         texts = list(texts)
         if not texts:
             return
         self.read_as |= dict.fromkeys(texts)
-        others = f", like {format_examples(texts[1:])}" if texts[1:] else ""
+        suffix = f", like {format_examples(texts[1:])}" if texts[1:] else ""
         count = pc.is_in(raw.texts(), pa.array(texts)).true_count if raw.parts else 0
-        others += f" ({count:,} cells)" if count > 1 else ""
+        suffix += f" ({count:,} cells)" if count > 1 else ""
         self.notes.append(
-            f"{raw.location_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {why}. "
+            f"{raw.location_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {reason}. "
             "It is read as "
-            f"empty{others}: correct the file, or change read_as= in definitions.py."
+            f"empty{suffix}: correct the file, or change read_as= in definitions.py."
         )
 
 
 def format_examples(texts: list[str]) -> str:
     """Formats up to three strings for a message, followed by a count of the rest."""
-    more = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
-    return ", ".join(map(repr, texts[:3])) + more
+    suffix = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
+    return ", ".join(map(repr, texts[:3])) + suffix
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class Values:
 
     @classmethod
     def of(cls, texts: pa.Array) -> Values:
-        """Counts the values of a column."""
+        """Builds the value counts for a string column."""
         distinct, counts = texts.drop_null().value_counts().flatten()
         trimmed = pc.utf8_trim_whitespace(distinct)
         is_missing = pc.is_in(pc.utf8_lower(trimmed), _NULL_MARKERS)
@@ -98,13 +98,13 @@ class Values:
 
     @property
     def rows(self) -> int:
-        """The number of rows with a value."""
+        """The number of non-null rows."""
         return int(pc.sum(self.counts).as_py() or 0)
 
     def count_rows_with(self, texts: Iterable[str]) -> int:
         """Counts the rows whose value is in ``texts``."""
-        chosen = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
-        return int(pc.sum(self.counts.filter(chosen)).as_py() or 0)
+        mask = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
+        return int(pc.sum(self.counts.filter(mask)).as_py() or 0)
 
     def share(self, pattern: str) -> float:
         """Returns the fraction of rows that match a regular expression."""

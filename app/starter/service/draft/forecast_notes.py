@@ -22,7 +22,7 @@ from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 def forecast_notes(
     table: Table, series: Sequence[str], time: str, ahead: int, lag: int
 ) -> Iterator[str]:
-    """Describes the horizon and lag (µs), and warns if the horizon is extreme."""
+    """Yields notes on the forecast horizon and lag (µs), warning about extreme horizons."""
     horizon = duration_text(ahead)
     yield f"The model forecasts {horizon} ahead."
     lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
@@ -38,7 +38,10 @@ def forecast_notes(
         )
     yield from _newest_row_notes(table, series, time, lag, half_step)
     if ahead < half_step:
-        hint = f"If a row is only known one step after its {time}, pass --ahead {duration(step)}."
+        hint = (
+            f"If a row only becomes available one step after its {time}, pass --ahead "
+            f"{duration(step)}."
+        )
         if ahead < HOUR and ahead % MINUTE == 0:
             hint += f" The unit m is minutes; for months, pass --ahead {30 * ahead // MINUTE}d."
         yield (
@@ -58,19 +61,22 @@ def _newest_row_notes(
     """Yields a note that expresses the feature lag as a number of rows."""
     keys, times = [table.columns[name] for name in series], table.columns[time]
     past = PriorEvents(keys, numbers(times), keys, times)
-    edge = -lag - (MARGIN if lag % DAY == 0 and follows_daylight_saving(table, time) else 0)
-    distances = past.count(edge)[past.count(end=edge) > 0] + 1
+    cutoff = -lag - (MARGIN if lag % DAY == 0 and follows_daylight_saving(table, time) else 0)
+    distances = past.count(cutoff)[past.count(end=cutoff) > 0] + 1
     if not len(distances):
         return
     low, high = (int(each) for each in np.quantile(distances, [0.05, 0.95], method="nearest"))
     count = f"{low:,}" if low == high else f"{low:,} to {high:,}"
     row = "the previous row" if high == 1 else f"{count} rows back"
     note = (
-        f"Features see only rows more than {duration_text(lag)} before the one to predict: the "
-        f"newest of its series is {'usually ' if np.ptp(distances) else ''}{row}."
+        f"Features use only rows more than {duration_text(lag)} older than the predicted row: the "
+        f"latest usable row in a series is {'usually ' if np.ptp(distances) else ''}{row}."
     )
     if low == high == 2:
-        note += f" If the previous row is known in time, pass --ahead {duration(half_step)}."
+        note += (
+            " If the previous row is available at prediction time, pass --ahead "
+            f"{duration(half_step)}."
+        )
     yield note
 
 
@@ -88,6 +94,7 @@ def lagged_table_notes(
         name = screening.origin(view.table.name, view.keys[0])[0]
         prefix = "Check: despite --keep, the" if name in kept_tables else "The"
         yield (
-            f"{prefix} forecast only sees the rows of {name} that are more than --ahead old. To "
-            f"use planned values, add them to the file of {main.name}, and pass them to --keep."
+            f"{prefix} forecast only uses rows in {name} that are older than the --ahead horizon. "
+            f"To use planned values, add them to the file for {main.name}, and pass them to "
+            "--keep."
         )

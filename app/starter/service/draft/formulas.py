@@ -31,14 +31,15 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
     """Returns the columns, if any, whose sum, difference, product or ratio is the outcome."""
     if len(outcome) < _MIN_ROWS or not quantities:
         return []
-    plain = _linear_terms(quantities)
-    candidates = [name for (name,) in _shortlist(plain, outcome)]
+    linear_terms = _linear_terms(quantities)
+    candidates = [name for (name,) in _shortlist(linear_terms, outcome)]
     products: Terms = {
-        (a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(candidates, 2)
+        (a, b): linear_terms[a,] * linear_terms[b,]
+        for a, b in itertools.combinations(candidates, 2)
     }
     trials: list[tuple[Terms, Floats]] = [
-        (plain, outcome),
-        ({**{(n,): plain[n,] for n in candidates}, **products}, outcome),
+        (linear_terms, outcome),
+        ({**{(n,): linear_terms[n,] for n in candidates}, **products}, outcome),
     ]
     is_positive = outcome > 0
     if is_positive.sum() >= _MIN_ROWS:
@@ -67,23 +68,30 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
     """
     if len(outcome) < _MIN_CURVE_ROWS:
         return []
-    plain = _linear_terms(quantities)
-    logs = plain | {(name,): values for (name, _), values in _log_terms(quantities).items()}
-    for terms in (logs, plain):
-        chosen = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
-        if not chosen or _curve_misfit([terms[name] for name in chosen], outcome) > _CURVE_MISFIT:
+    linear_terms = _linear_terms(quantities)
+    log_terms = linear_terms | {
+        (name,): values for (name, _), values in _log_terms(quantities).items()
+    }
+    for terms in (log_terms, linear_terms):
+        selected_terms = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
+        if (
+            not selected_terms
+            or _curve_misfit([terms[name] for name in selected_terms], outcome) > _CURVE_MISFIT
+        ):
             continue
-        while len(chosen) > 1:
-            misfits = {
-                name: _curve_misfit([terms[each] for each in chosen if each != name], outcome)
-                for name in chosen
+        while len(selected_terms) > 1:
+            fit_errors = {
+                name: _curve_misfit(
+                    [terms[each] for each in selected_terms if each != name], outcome
+                )
+                for name in selected_terms
             }
-            spare = min(misfits, key=lambda name: misfits[name])
-            if misfits[spare] > _CURVE_MISFIT:
+            weakest_term = min(fit_errors, key=lambda name: fit_errors[name])
+            if fit_errors[weakest_term] > _CURVE_MISFIT:
                 break
-            chosen.remove(spare)
-        if len(chosen) <= _MAX_CURVE_COLUMNS:
-            return [name for name in quantities if (name,) in chosen]
+            selected_terms.remove(weakest_term)
+        if len(selected_terms) <= _MAX_CURVE_COLUMNS:
+            return [name for name in quantities if (name,) in selected_terms]
     return []
 
 
@@ -132,9 +140,9 @@ def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
         name: np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
         for name, values in categories.items()
     }
-    alone = {name: group_agreement(each, outcomes) for name, each in codes.items()}
-    likely = sorted(codes, key=lambda name: -alone[name])[:_MAX_LOOKUPS]
-    for a, b in itertools.combinations(likely, 2):
+    single_column_scores = {name: group_agreement(each, outcomes) for name, each in codes.items()}
+    candidates = sorted(codes, key=lambda name: -single_column_scores[name])[:_MAX_LOOKUPS]
+    for a, b in itertools.combinations(candidates, 2):
         pairs = codes[a] * (codes[b].max() + 1) + codes[b]
         is_repeated = len(pairs) >= 10 * np.count_nonzero(np.bincount(pairs))
         if is_repeated and group_agreement(pairs, outcomes) > 0.999:
@@ -188,14 +196,18 @@ def _minimal_columns(
     terms: Terms, target: Floats, predicate: Callable[[Floats, Floats], bool], limit: int = 60
 ) -> list[str]:
     """Returns the columns in a minimal set of terms that satisfies ``predicate``."""
-    chosen = _shortlist(terms, target, limit)
-    if not chosen or not predicate(_design_matrix([terms[name] for name in chosen]), target):
+    selected_terms = _shortlist(terms, target, limit)
+    if not selected_terms or not predicate(
+        _design_matrix([terms[name] for name in selected_terms]), target
+    ):
         return []
-    for name in reversed(list(chosen)):
-        fewer = [each for each in chosen if each != name]
-        if fewer and predicate(_design_matrix([terms[each] for each in fewer]), target):
-            chosen = fewer
-    return list(dict.fromkeys(column for name in chosen for column in name))
+    for name in reversed(list(selected_terms)):
+        remaining_terms = [each for each in selected_terms if each != name]
+        if remaining_terms and predicate(
+            _design_matrix([terms[each] for each in remaining_terms]), target
+        ):
+            selected_terms = remaining_terms
+    return list(dict.fromkeys(column for name in selected_terms for column in name))
 
 
 def _is_linear_fit(design: Floats, target: Floats) -> bool:

@@ -24,8 +24,8 @@ def equivalent_columns(
 ) -> set[ColumnName]:
     """Returns ``column`` and all columns joined to it, directly or transitively."""
     joined = {column}
-    while more := {end for pair in followed if joined & set(pair) for end in pair} - joined:
-        joined |= more
+    while new_columns := {end for pair in followed if joined & set(pair) for end in pair} - joined:
+        joined |= new_columns
     return joined
 
 
@@ -59,11 +59,13 @@ def unfollowed_links(
 
 
 def is_redundant_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
-    """Checks whether a key duplicates one in ``near``, like an order line's customer."""
+    """Checks whether a foreign key duplicates a column of the joined table ``near``."""
     rows = matching_rows(columns_of(table, join.other_columns), columns_of(near, join.columns))
     for owner, name in links.same_keys((table.name, column)):
         if owner == near.name and (rows >= 0).any():
-            ours, theirs = shared_codes([table.columns[column]], [take(near.columns[name], rows)])
-            if np.mean((ours == theirs)[rows >= 0]) >= _NEARLY_ALL:
+            codes, joined_codes = shared_codes(
+                [table.columns[column]], [take(near.columns[name], rows)]
+            )
+            if np.mean((codes == joined_codes)[rows >= 0]) >= _NEARLY_ALL:
                 return True
     return False

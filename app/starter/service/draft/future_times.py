@@ -1,4 +1,4 @@
-"""Finds event times in the future, whose rows ``ingest`` rejects."""
+"""Detects rows with future event times, which ``ingest`` would reject."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
         if not (count := int((times > latest).sum())):
             continue
         year = times.max().astype("datetime64[us]").astype("datetime64[Y]")
-        where = f"{name} of {table.name} is in the future (up to {year})"
+        problem = f"column {name} in {table.name} is in the future (up to {year})"
         if count == len(times):
             notes.append(
-                f"Warning: {where} in all rows, so ingest will reject them all, and no model can "
+                f"Warning: {problem} in all rows, so ingest will reject them all, and no model can "
                 "train on them. If the dates were shifted, such as for privacy, move them into "
                 "the past by the same amount in all files, and run tondo init again."
             )
         else:
             notes.append(
-                f"Warning: {where} in {count:,} of {table.rows:,} rows, which ingest will reject."
+                f"Warning: {problem} in {count:,} of {table.rows:,} rows, which ingest will reject."
             )
     return notes

@@ -1,4 +1,4 @@
-"""The options --key, --link and --keep, and interactive questions about the tables."""
+"""Parses the --key, --link and --keep options, and prompts the user about ambiguous data."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ ColumnName = tuple[str, str]
 FILE = "<file>"
 """The scope for ids that are unique only within a file."""
 LINK_BY_REGION_HINT = (
-    "To use the earlier rows of a table by date, add a column such as region to both files "
-    "(one value for all rows will do), and "
+    "To join a table by date, add a key column such as region to both files (a constant value is "
+    "fine), and "
 )
 
 
 def no_answer(question: str, answers: Sequence[str]) -> str:
-    """Returns "" without prompting. This is the ``Ask`` for non-interactive use."""
+    """A prompt callback for non-interactive use that always returns an empty string."""
     return ""
 
 
@@ -80,7 +80,7 @@ def read_guidance(
         table, name = find(spelling, "--key", tables)
         if table != main.name:
             raise BadInput(
-                f"--key needs a column of {main.name}, but {name} is in {table}",
+                f"--key requires a column from {main.name}, but {name} is in {table}",
                 f"Add that column to the file for {main.name}.",
             )
         return name
@@ -107,7 +107,7 @@ def read_guidance(
         links.append((source, find(right, "--link", others)))
     if conflicts := unlinked & {end for ends in links for end in ends}:
         raise BadInput(
-            f"--link both sets and removes a link of {'.'.join(min(conflicts))}",
+            f"--link both sets and removes a link for {'.'.join(min(conflicts))}",
             "Remove one of the two options.",
         )
     table_names = {table.name for table in tables if table is not main} - set(main.columns)
@@ -130,12 +130,12 @@ def find_option_column(
     table, column = _find_column(tables, predicted[0], spelling, option)
     if (table.name, column.name) == predicted:
         raise BadInput(
-            f"{option} cannot use {column.name}, which is the target column",
+            f"{option} cannot use the target column {column.name}",
             f"Pass a different column to {option}.",
         )
     if option == "--link" and column.dtype == "time":
         raise BadInput(
-            f"{table.name}.{column.name} cannot be a key, because its type is time",
+            f"{table.name}.{column.name} cannot be a key, because it is a timestamp column",
             f"{LINK_BY_REGION_HINT}pass that column to --link.",
         )
     if option != "--keep" and not (column.is_key or has_whole_numbers(column)):

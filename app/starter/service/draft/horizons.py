@@ -48,7 +48,7 @@ _LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 3
 
 @dataclass(frozen=True, slots=True)
 class Separation:
-    """Keeps test outcomes out of training with a ``gap`` (µs) or a split ``by`` subject."""
+    """A strategy against train/test leakage: a time ``gap`` (µs) or a split ``by`` entity."""
 
     gap: int = 0
     by: tuple[str, ...] = ()
@@ -78,10 +78,16 @@ def choose_separation(
     *,
     is_forecast: bool,
 ) -> Separation:
-    """Chooses how to split timed rows. ``subjects`` are repeating keys, most likely first."""
+    """Chooses between a time gap and a group split to prevent train/test leakage.
+
+    ``subjects`` lists the candidate entity keys, most likely first.
+    """
     label, key = outcome.column.name, subjects[0] if subjects else ()
     horizon = horizon_from_name(table, time, label)
-    reason, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
+    reason, is_certain = (
+        f"{label} seems to have a horizon of {duration_text(horizon)}",
+        bool(horizon),
+    )
     if not is_forecast:
         overlaps = {
             each: _autocorrelation_span(table, time, outcome, each) for each in (*subjects, ())
@@ -90,27 +96,28 @@ def choose_separation(
             key = max(overlaps, key=lambda each: (bool(each and overlaps[each]), overlaps[each]))
         if not horizon:
             horizon = overlaps[key]
-            same = f" for the same {' and '.join(key)}" if key else ""
+            entity_clause = f" for the same {' and '.join(key)}" if key else ""
             reason = (
-                f"{label} is similar{same} for about {duration_text(horizon)}, and may look ahead"
+                f"{label} is autocorrelated{entity_clause} over about {duration_text(horizon)} "
+                "and may depend on future events"
             )
     if not horizon:
         return Separation()
     if has_room_for_gap(table.columns[time], outcome, horizon):
         note = f"{reason}, so the split leaves that gap between its periods: see GAP in model.py."
         return Separation(gap=horizon, notes=[note])
-    reason += ", but the rows cover too little time for such a gap in the split"
+    reason += ", but the data's time span is too short for such a gap in the split"
     # A quantity such as a country's population changes slowly without looking ahead.
     is_likely = is_certain or outcome.answer != "value"
     has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
     if is_likely and has_subjects and not (is_forecast or _depends_on_time(table, time, outcome)):
         return Separation(by=key, notes=[f"{reason}.", *group_split_notes(table, key, "")])
-    warning = f"Check: {reason}. If it is only known that much later, the score may be too high."
+    warning = f"Check: {reason}. If labels arrive with that delay, the score may be too high."
     return Separation(notes=[warning] if is_likely else [])
 
 
 def _depends_on_time(table: Table, time: str, outcome: Outcome) -> bool:
-    """Checks whether labels depend on time, which would leak in a split by subject."""
+    """Checks whether labels correlate with time, which would cause leakage in a group split."""
     times, outcomes = numbers(table.columns[time]), outcome.numbers()
     rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
     time_agreement = group_agreement(key_codes(table, [time]), outcomes)
@@ -164,5 +171,7 @@ def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[
     floor = max(0.0, min(correlations))
     if correlations[0] - floor < _MIN_DECAY:
         return 0
-    faded = floor + 0.05 * (correlations[0] - floor)
-    return _round_up(next(d for d, c in zip(distances, correlations, strict=True) if c <= faded))
+    decay_threshold = floor + 0.05 * (correlations[0] - floor)
+    return _round_up(
+        next(d for d, c in zip(distances, correlations, strict=True) if c <= decay_threshold)
+    )

@@ -31,7 +31,7 @@ _MIN_AGREEMENT, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
 
 
 class IdScopes:
-    """Compares a table's ids across scopes. ``scopes`` has each row's scope index, or -1."""
+    """Compares a table's ids across scopes. ``scopes`` maps rows to a scope index or -1."""
 
     def __init__(self, table: Table, key: str, scopes: Ints) -> None:
         self._table, self._key = table, as_key(table.columns[key])
@@ -101,7 +101,7 @@ class IdScopes:
         return names
 
     def levels(self) -> list[str]:
-        """Returns the numeric columns that are stable per id only within a scope."""
+        """Returns numeric columns that are stable for an id within a scope, but not across."""
         a, b = self._same_id_pairs(over_time=True)
         c, d = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
         before, after = self._scope_changes()

@@ -79,7 +79,7 @@ def without_totals(
     totals: LifetimeTotals,
     screening: Screening,
 ) -> list[str]:
-    """Removes lifetime totals, which exports often join to each row, from ``names``."""
+    """Removes lifetime totals from ``names``. Exports often include such totals in each row."""
     repeated = [
         ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
     ]
@@ -113,18 +113,20 @@ def _omission_reason(table: Table, column: Column, time: str) -> str:
         if is_period_of(column, table.columns[time]):
             return f"it is only a rounded form of {time}"
         if (fraction := fraction_later(column, table.columns[time], or_equal=True)) > 0.5:
-            return f"it is not before {time} in {fraction:.0%} of the rows that have both"
+            return f"it is at or after {time} in {fraction:.0%} of the rows where both are set"
         if fraction_later(column, table.columns[time]) > _MAX_RARE_FRACTION:
             return late_time_reason(column.name, time)
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:
         has_one_length = len(pc.list_value_length(column.values).unique()) == 1
-        reason = "init only uses the length of a list, which is the same in all rows"
-        return f"{reason}. To use the items, give each its own column" if has_one_length else ""
+        reason = "init only uses list lengths, and all its lists have the same length"
+        return (
+            f"{reason}. To use the items, store each in a separate column" if has_one_length else ""
+        )
     if column.distinct < 2 and column.known < table.rows:
         return (
-            f"it has one value in {column.known:,} rows and is empty in the other "
+            f"it is constant in {column.known:,} rows and is empty in the other "
             f"{table.rows - column.known:,}. If that matters, add --keep {column.name}"
         )
     if column.distinct < 2:
@@ -134,7 +136,7 @@ def _omission_reason(table: Table, column: Column, time: str) -> str:
             return "it is unique in nearly every row"
         if column.known < _MAX_RARE_FRACTION * table.rows:
             return f"it is empty in all but {column.known:,} of {table.rows:,} rows"
-        return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
+        return f"it has too many distinct values: {column.distinct:,} in {column.known:,} cells"
     return ""
 
 

@@ -99,7 +99,7 @@ def is_own_key(name: str, table: str) -> bool:
 
 
 def has_role(name: str, target: str) -> bool:
-    """Checks whether a name adds a role to ``target``, like ``home_team_id`` for ``team``."""
+    """Checks whether a name is ``target`` with a role prefix, like ``home_team_id``."""
     words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]
     is_joined = bool(_split(name)[1]) and len(target) > 3 and stem(name).endswith(target)
     return target in words or is_joined

@@ -56,7 +56,7 @@ def _parse_within(
         return key, ""
     if right.casefold() == "file" and "file" not in table.columns:
         if len(table.files) < 2:
-            raise BadInput(f"{table.name} has only one file", f"Remove --within {text}.")
+            raise BadInput(f"table {table.name} has only one file", f"Remove --within {text}.")
         return key, FILE
     if find_column([table], right, "--within")[1].name == key[1]:
         raise BadInput(f"--within {text} must use two different columns", hint)
@@ -68,7 +68,7 @@ def _parse_duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
     if not name or action not in ("drop", "keep"):
         example = tables[0].name
         raise BadInput(
-            f"--duplicates {text} needs a table and either drop or keep",
+            f"--duplicates {text} must specify a table and either drop or keep",
             f"For example, pass --duplicates {example}=drop or --duplicates {example}=keep.",
         )
     return find_table(tables, name).name, action == "drop"

@@ -43,16 +43,17 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
         if scopes.is_shared and not scopes.agrees:
             yield (
-                f"Check: unrelated rows of {owner} have the same {name}, so joins on it mix them "
-                "up. If the numbering restarts, for example each year, give all linked tables a "
-                f"column for that, and add --within {owner}.{name}=COLUMN."
+                f"Check: unrelated rows of {owner} have the same {name}, so joins on that column "
+                "match the wrong rows. If the numbering restarts, for example each year, add a "
+                "scope column such as the year to all linked tables, and add --within "
+                f"{owner}.{name}=COLUMN."
             )
 
 
 def distant_subject_notes(
     main: Table, outcome: Outcome, all_facts: Sequence[Facts], by: Sequence[str]
 ) -> Iterator[str]:
-    """Warns about linked ids whose rows have similar outcomes but span the split."""
+    """Warns about linked entities with correlated labels in both the training and test sets."""
     for facts in all_facts:
         table = facts.table
         ids = [
@@ -72,7 +73,8 @@ def distant_subject_notes(
             agreement = group_agreement(codes, outcome.numbers()[rows])
             if has_one_outcome(agreement, outcome) or (by and agreement > _MIN_AGREEMENT):
                 yield (
-                    f"Check: rows with the same {table.name}.{column.name} tend to share their "
-                    f"{outcome.column.name}, and are in both training and test. To test on new "
-                    f"ones, copy that column into {main.name} and add --key {column.name}."
+                    f"Check: rows with the same {table.name}.{column.name} tend to have the same "
+                    f"{outcome.column.name}, and appear in both the training and test sets. To "
+                    f"test on unseen values, copy that column into {main.name} and add --key "
+                    f"{column.name}."
                 )

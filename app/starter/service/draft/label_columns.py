@@ -44,9 +44,9 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
         if not is_flag and (codes := _find_case_sensitive_labels(counts)):
             spellings = _canonical_spellings(counts, _trim)
             finding.notes.append(
-                f"{raw.name} has {format_examples(codes)}, which are all frequent and "
-                "remain distinct. If "
-                "they are the same value, correct the file."
+                f"{raw.name} contains the similar values {format_examples(codes)}. All are "
+                "frequent, so they are treated as distinct. If they are the same value, correct "
+                "the file."
             )
         typos = _find_typos(counts, spellings, is_flag=is_flag)
         finding.read_as_empty(raw, empty, "no value")
@@ -54,27 +54,30 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
     else:
         spellings = _canonical_spellings(counts, _trim)
     if spellings:
-        text, usual = next(iter(spellings.items()))
-        start = f"{raw.location_of(text)}: {raw.name} has {text!r} besides {usual!r}."
+        text, canonical = next(iter(spellings.items()))
+        start = (
+            f"{raw.location_of(text)}: {raw.name} contains {text!r}, a variant of {canonical!r}."
+        )
         if len(spellings) > _MAX_SPELLINGS:
             end = (
-                f"{len(spellings):,} values differ like this and are not merged: correct the file."
+                f"{len(spellings):,} spelling variants are too many to merge automatically: "
+                "correct the file."
             )
         else:
             finding.read_as |= spellings
             others = (
                 f", as are {format_examples(list(spellings)[1:])}" if len(spellings) > 1 else ""
             )
-            end = f"It is read as the usual spelling{others}: see read_as= in definitions.py."
+            end = f"It is normalized to the usual spelling{others}: see read_as= in definitions.py."
         finding.notes.append(f"{start} {end}")
     return finding
 
 
 def _find_case_sensitive_labels(counts: Mapping[str, int]) -> list[str]:
     """Returns frequent labels whose case matters, such as the genotypes Aa and AA."""
-    rare = RARE * sum(counts.values())
+    rare_threshold = RARE * sum(counts.values())
     groups: dict[str, set[str]] = {}
-    for text in (text for text in counts if counts[text] > rare):
+    for text in (text for text in counts if counts[text] > rare_threshold):
         groups.setdefault(_trim(text).casefold(), set()).add(_trim(text))
     has_one_word = len({*map(_normalize, counts)}) == 1
     if not (has_one_word or all(map(_ALLELES.fullmatch, groups))):
@@ -125,16 +128,22 @@ def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
 def _find_typos(
     counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: bool
 ) -> list[str]:
-    """Returns values that occur once and resemble a frequent label, or a flag's invalid values."""
+    """Returns likely typos: one-off values similar to a frequent label, or invalid booleans."""
     if is_flag:
         return [text for text in counts if _normalize(text) not in _BOOLEAN_WORDS]
     labels = {text: count for text, count in counts.items() if text not in spellings}
-    frequent = [_normalize(text) for text, count in labels.items() if count >= _FREQUENT]
-    rare = [text for text, count in labels.items() if count < _FREQUENT]
-    if len(frequent) > _FEW_LABELS or len(rare) > _MAX_TYPOS:
+    frequent_labels = [_normalize(text) for text, count in labels.items() if count >= _FREQUENT]
+    rare_labels = [text for text, count in labels.items() if count < _FREQUENT]
+    if len(frequent_labels) > _FEW_LABELS or len(rare_labels) > _MAX_TYPOS:
         return []
-    single = [text for text in rare if counts[text] == 1 and text not in spellings.values()]
-    return [text for text in single if any(_is_typo(_normalize(text), each) for each in frequent)]
+    singletons = [
+        text for text in rare_labels if counts[text] == 1 and text not in spellings.values()
+    ]
+    return [
+        text
+        for text in singletons
+        if any(_is_typo(_normalize(text), each) for each in frequent_labels)
+    ]
 
 
 def _is_typo(text: str, label: str) -> bool:

@@ -22,8 +22,8 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
     if column.distinct != 1 or not blanks:
         if is_requested:
             raise BadInput(
-                f"--blank-is-no needs a label with one value and blanks, but {label} has "
-                f"{column.distinct:,} different values and {blanks:,} blanks",
+                "--blank-is-no requires a label with one distinct value and some blanks, but "
+                f"{label} has {column.distinct:,} distinct values and {blanks:,} blanks",
                 "Remove --blank-is-no. Rows with a blank label are then excluded from training.",
             )
         return table
@@ -37,5 +37,5 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
         table,
         columns={**table.columns, label: Column(label, "bool", column.values.is_valid())},
         steps=(*table.steps, MarkFilled(label, str(mark))),
-        changes=(*table.changes, f"has {label} as true for {mark!r} and false for a blank"),
+        changes=(*table.changes, f"converts {label} to true for {mark!r} and false for blanks"),
     )

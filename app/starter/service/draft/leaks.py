@@ -76,7 +76,9 @@ class Evidence:
             return reason
         is_known = ~np.isnan(values)
         if self.implies_outcome(is_known):
-            return f"{name} is filled in almost only for one value of {self.outcome.column.name}"
+            return (
+                f"{name} is nearly always empty except for one value of {self.outcome.column.name}"
+            )
         is_amount = is_number(column) and column.distinct > 2 and (values == 0).any()
         if is_amount and self.implies_outcome(is_known & (values != 0)):
             label = self.outcome.column.name
@@ -84,7 +86,7 @@ class Evidence:
         return ""
 
     def implies_outcome(self, is_marked: Mask) -> bool:
-        """Checks whether a mask selects almost only one class, as a refund implies a return."""
+        """Checks whether nearly all rows selected by a mask belong to the same class."""
         if self.outcome.answer != "probability" or is_marked.sum() < 2 * _MIN_ROWS:
             return False
         for is_member in (self.outcomes[:, 0] > 0, self.outcomes[:, 0] == 0):
@@ -124,7 +126,7 @@ class Evidence:
         return names or lookup_columns(categories, outcomes) or self._equality_columns(columns)
 
     def _equality_columns(self, columns: Mapping[str, Column]) -> list[str]:
-        """Finds two columns whose equality matches the label, like booked and assigned room."""
+        """Finds two columns whose equality determines the label, if any."""
         if self.outcome.answer != "probability":
             return []
         keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
@@ -146,22 +148,27 @@ class Evidence:
         return TrialModel(values, self.outcomes).determining()
 
     def presence_warning(self, table: str, is_listed: Mask) -> str:
-        """Warns if merely having a row in an untimed table predicts the outcome."""
+        """Warns if a row's mere presence in a table without timestamps predicts the label."""
         explained = self.explained(is_listed.astype(np.float64))
         if explained < _MIN_EXPLAINED + 15 / len(is_listed):
             return ""
         name = self.outcome.column.name
         effect = f"having a row in {table} explains {explained:.0%} of {name}"
         if self.outcome.answer == "probability":
-            listed, others = (self.outcomes[rows].mean() for rows in (is_listed, ~is_listed))
-            effect += f" (its rate is {listed:.0%} with one, and {others:.0%} without)"
+            rate_with_row, rate_without_row = (
+                self.outcomes[rows].mean() for rows in (is_listed, ~is_listed)
+            )
+            effect += (
+                f" (the positive rate is {rate_with_row:.0%} with a row and "
+                f"{rate_without_row:.0%} without)"
+            )
         return (
             f"Check: {effect}. If such rows are added after the outcome, the score is too high: "
-            f"remove {table} from --data, or add the time of each row."
+            f"remove {table} from --data, or add a timestamp to each row."
         )
 
     def choose_suspects(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
-        """Chooses which of the columns that jointly determine the outcome to drop.
+        """Chooses which columns to drop from a set that jointly determines the outcome.
 
         The data cannot show which are written after the outcome. A column is retained only if it is
         not predictive on its own, or is ``trusted`` while others are not.
@@ -177,10 +184,11 @@ def has_same_nulls(column: Column, outcome: Column) -> bool:
     """Checks whether a column and the outcome are null in nearly the same rows."""
     if not _MIN_ROWS <= outcome.values.null_count < len(outcome.values):
         return False
-    unknown = np.asarray(outcome.values.is_null())
+    outcome_nulls = np.asarray(outcome.values.is_null())
     missing = np.asarray(column.values.is_null())
     return bool(
-        missing[unknown].mean() > _MIN_AGREEMENT and missing[~unknown].mean() < 1 - _MIN_AGREEMENT
+        missing[outcome_nulls].mean() > _MIN_AGREEMENT
+        and missing[~outcome_nulls].mean() < 1 - _MIN_AGREEMENT
     )
 
 

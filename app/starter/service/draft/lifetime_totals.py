@@ -164,9 +164,12 @@ class LifetimeTotals:
                 if name := aggregates.without(copies).match(
                     by_entity[:_MAX_ENTITIES], is_quantity=not is_category
                 ):
-                    rows = "later ones" if self._time else "the one to predict"
-                    same = f"the same {' and '.join(key)}"
-                    return f"it seems to be computed from {name} with {same}, including {rows}"
+                    rows = "future rows" if self._time else "the predicted row"
+                    entity_clause = f"the same {' and '.join(key)}"
+                    return (
+                        f"it seems to be computed from {name} with {entity_clause}, including "
+                        f"{rows}"
+                    )
         return self.end_rows(key).reason(column)
 
     def end_rows(self, key: tuple[str, ...]) -> EndRowLeakDetector:
@@ -215,8 +218,8 @@ class LifetimeTotals:
                     continue
                 if is_unique(table, join.other_columns):
                     continue  # a description of each entity
-                ours = columns_of(self._main, key)
-                _, codes = shared_codes(ours, columns_of(table, join.other_columns))
+                main_keys = columns_of(self._main, key)
+                _, codes = shared_codes(main_keys, columns_of(table, join.other_columns))
                 events = _Events(codes, entities, numbers(table.columns[time]))
                 cutoffs = np.full(len(events.rows), np.median(self._moments[self._is_labeled]))
                 if is_unique(self._main, key):
@@ -230,8 +233,13 @@ class LifetimeTotals:
     def _has_later_rows(self, table: Table, join: Join, time: str) -> bool:
         if not (self._time and time):
             return False
-        ours, theirs = columns_of(self._main, join.columns), columns_of(table, join.other_columns)
-        later = PriorEvents(ours, self._moments, theirs, table.columns[time]).count(1, np.inf)
+        main_keys, linked_keys = (
+            columns_of(self._main, join.columns),
+            columns_of(table, join.other_columns),
+        )
+        later = PriorEvents(main_keys, self._moments, linked_keys, table.columns[time]).count(
+            1, np.inf
+        )
         return bool((later[self._is_labeled] > 0).mean() > _RARE_FRACTION)
 
 
@@ -261,19 +269,19 @@ def _aggregates(
     if is_after is None:
         return _Aggregates(events.sizes, None, None, means, others)
     others.append(
-        events.aggregate(f"the time of the last of {rows}", "last", events.times, is_later)
+        events.aggregate(f"the latest timestamp across {rows}", "last", events.times, is_later)
     )
-    name, ones = f"the number of {rows}", np.ones(len(events.rows))
+    name, ones = f"the count of {rows}", np.ones(len(events.rows))
     is_drawn = np.random.default_rng(0).random(len(ones)) < 0.5
     # An entity is often only listed because it has a first row, so that one is not chance.
-    further = (events.positions > 0).astype(np.float64)
+    is_after_first = (events.positions > 0).astype(np.float64)
     counts = events.aggregate(name, "sum", ones, is_after)
-    random_counts = events.aggregate(name, "sum", further, is_drawn)
+    random_counts = events.aggregate(name, "sum", is_after_first, is_drawn)
     return _Aggregates(events.sizes, counts, random_counts, means, others)
 
 
 def _aggregate_name(table: Table, column: str) -> str:
-    return f"{column} of all rows of {table.name}"
+    return f"{column} across all rows of {table.name}"
 
 
 def _count_informative(values: Floats) -> int:
@@ -283,7 +291,7 @@ def _count_informative(values: Floats) -> int:
 
 
 def _without_outliers(values: Floats, totals: Floats) -> Floats:
-    """Replaces the worst-fitting values with NaN, since an export may lack rows."""
+    """Replaces the worst-fitting values with NaN, to tolerate incomplete exports."""
     rows = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
     count = int(
         _RARE_FRACTION * min(_count_informative(values[rows]), _count_informative(totals[rows]))
@@ -299,23 +307,23 @@ def _without_outliers(values: Floats, totals: Floats) -> Floats:
 
 
 def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
-    """Checks whether ``values`` match the all-time aggregate (up to scale), not the past one."""
+    """Checks whether ``values`` track the all-time aggregate rather than only earlier rows."""
     if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
         values = _without_outliers(values, aggregate.overall)
-    misfit = 1 - correlation(values, aggregate.overall) ** 2
+    fit_error = 1 - correlation(values, aggregate.overall) ** 2
     is_known = ~(np.isnan(values) | np.isnan(aggregate.earlier))
-    if misfit > _MATCH_TOLERANCE or is_known.sum() < _MIN_ENTITIES:
+    if fit_error > _MATCH_TOLERANCE or is_known.sum() < _MIN_ENTITIES:
         return False
     earlier = aggregate.earlier[is_known]
     if not np.ptp(earlier):
         return not earlier.any()
     return bool(
-        _residuals(earlier, [values[is_known]]).var() > (20 * misfit + 1e-4) * earlier.var()
+        _residuals(earlier, [values[is_known]]).var() > (20 * fit_error + 1e-4) * earlier.var()
     )
 
 
 def _includes_later_rows(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
-    """Checks whether the earlier and later parts are negatively correlated given ``values``."""
+    """Checks whether past and future aggregates correlate negatively given ``values``."""
     conditional, dof = _partial_correlation(aggregate, [values, *controls])
     if conditional > -0.1:
         return False
@@ -326,10 +334,13 @@ def _includes_later_rows(values: Floats, aggregate: _Aggregate, *controls: Float
 
 
 def _partial_correlation(
-    aggregate: _Aggregate, controls: Sequence[Floats], among: Mask | bool = True
+    aggregate: _Aggregate, controls: Sequence[Floats], mask: Mask | bool = True
 ) -> tuple[float, int]:
-    """Returns the two parts' partial rank correlation and degrees of freedom."""
-    is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
+    """Computes the partial rank correlation between the earlier and later aggregates.
+
+    Returns the correlation and its degrees of freedom.
+    """
+    is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & mask
     dof = int(is_known.sum()) - _NUM_SEGMENTS * len(controls) - 3
     if dof < _MIN_ENTITIES:
         return 0.0, 0

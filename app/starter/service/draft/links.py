@@ -98,8 +98,8 @@ class Links:
     def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
         """Returns ``column`` and all columns transitively linked to it, sorted."""
         ends, reached = [pair for link in self.certain for pair in _both_ways(link)], {column}
-        while more := {b for a, b in ends if a in reached} - reached:
-            reached |= more
+        while new_columns := {b for a, b in ends if a in reached} - reached:
+            reached |= new_columns
         return tuple(sorted(reached))
 
     def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
@@ -118,8 +118,11 @@ class Links:
     def reachable(self, table: str) -> set[str]:
         """Returns ``table`` and all tables transitively linked to it."""
         reached = {table}
-        while more := {n for k in self.certain if k.tables & reached for n in k.tables} - reached:
-            reached |= more
+        while (
+            new_tables := {n for k in self.certain if k.tables & reached for n in k.tables}
+            - reached
+        ):
+            reached |= new_tables
         return reached
 
 
@@ -197,8 +200,8 @@ class _CandidateKey:
         if len(self.values) < _MIN_VALUES:
             return False
         if self.column.dtype == "str":
-            short = [text.isdecimal() and len(text) < 5 for text in self.sample_strings]
-            return sum(short) < _MAJORITY * len(short)
+            is_short = [text.isdecimal() and len(text) < 5 for text in self.sample_strings]
+            return sum(is_short) < _MAJORITY * len(is_short)
         return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _MIN_SPARSE_GAP)
 
     def fraction_in(self, other: _CandidateKey) -> float:
@@ -212,13 +215,15 @@ class _CandidateKey:
         """
         if {self.column.dtype, other.column.dtype} != {"int"} or len(self.values) < _MANY_VALUES:
             return False
-        ours, theirs = (np.ptp(np.asarray(key.values, np.float64)) for key in (self, other))
-        return bool(ours >= _NEARLY_ALL * theirs) and self.fraction_in(other) == 1
+        value_range, other_range = (
+            np.ptp(np.asarray(key.values, np.float64)) for key in (self, other)
+        )
+        return bool(value_range >= _NEARLY_ALL * other_range) and self.fraction_in(other) == 1
 
     def overlap(self, other: _CandidateKey) -> float:
         """Estimates the fraction of the smaller column's values that both columns contain."""
-        few, many = sorted((self, other), key=lambda key: len(key.values))
-        return few.fraction_in(many)
+        smaller_key, larger_key = sorted((self, other), key=lambda key: len(key.values))
+        return smaller_key.fraction_in(larger_key)
 
 
 def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
@@ -302,7 +307,7 @@ def _parallel_links(keys: Sequence[_CandidateKey], links: Links) -> dict[Link, s
         target = by_name.get(link.target)
         if target is None or not (target.is_unique and target.is_distinctive):
             continue
-        linked = {ours for ours, _ in links.between(link.source[0], link.target[0])}
+        linked = {column_name for column_name, _ in links.between(link.source[0], link.target[0])}
         for key in keys:
             is_free = key.table.name == link.source[0] and key.column.name not in linked
             if is_free and key.fraction_in(target) >= _NEARLY_ALL:
@@ -315,7 +320,7 @@ def _link_by_shared_key(
 ) -> None:
     """Links same-named columns that form the other table's composite key.
 
-    A price list has a row for each outlet and line, and the weather one for each origin and time.
+    For example, a weather table may be keyed by origin and time.
     """
     by_name = {key.name: key for key in keys}
     pairs = [
@@ -330,14 +335,14 @@ def _link_by_shared_key(
     if time and is_unique(other, [time]):
         return  # any columns would identify its rows
     for key in itertools.chain(*(itertools.combinations(pairs, size) for size in (1, 2, 3))):
-        ours, theirs = ([pair[side].column for pair in key] for side in (0, 1))
-        names = [column.name for column in theirs]
+        main_columns, other_columns = ([pair[side].column for pair in key] for side in (0, 1))
+        names = [column.name for column in other_columns]
         if other.rows < _MANY_VALUES or not is_unique(other, [*names, time] if time else names):
             continue
-        if (matching_rows(ours, theirs) >= 0).mean() < _NEARLY_ALL:
+        if (matching_rows(main_columns, other_columns) >= 0).mean() < _NEARLY_ALL:
             continue
         shared = [Link(source.name, target.name, is_likely=True) for source, target in key]
-        if len(key) > 1 or theirs[0].dtype == "str":
+        if len(key) > 1 or other_columns[0].dtype == "str":
             links.certain += shared
         else:  # one column of small numbers may have another meaning there
             links.possible[:0] = shared
@@ -352,25 +357,27 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], lin
     pairs = links.between(table.name, other.name)
     if not pairs or event_time(other, known=_LOW_OVERLAP):
         return
-    ours, theirs = ([pair[side] for pair in pairs] for side in (0, 1))
-    if other.rows - count_groups(key_codes(other, theirs)) < _MIN_VALUES:
+    key_names, other_key_names = ([pair[side] for pair in pairs] for side in (0, 1))
+    if other.rows - count_groups(key_codes(other, other_key_names)) < _MIN_VALUES:
         return
-    if count_groups(key_codes(table, ours)) == table.rows:  # the other has the parts of each row
+    if (
+        count_groups(key_codes(table, key_names)) == table.rows
+    ):  # the other has the parts of each row
         return
     by_name = {key.name: key for key in keys}
 
-    def match_rate(*more: str) -> float:
-        left = [as_key(table.columns[name]) for name in (*ours, *more)]
-        right = [as_key(other.columns[name]) for name in (*theirs, *more)]
+    def match_rate(*extra_names: str) -> float:
+        left = [as_key(table.columns[name]) for name in (*key_names, *extra_names)]
+        right = [as_key(other.columns[name]) for name in (*other_key_names, *extra_names)]
         if any(a.dtype != b.dtype for a, b in zip(left, right, strict=True)):
             return 0.0
         return float((matching_rows(left, right) >= 0).mean())
 
-    for name in (name for name in other.columns if name not in (*ours, *theirs)):
+    for name in (name for name in other.columns if name not in (*key_names, *other_key_names)):
         source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
         if source is None or target is None or target.column.distinct > _MAJORITY * other.rows:
             continue
-        if count_groups(key_codes(other, [*theirs, name])) < other.rows:
+        if count_groups(key_codes(other, [*other_key_names, name])) < other.rows:
             continue
         link = Link(source.name, target.name, is_likely=True)
         if match_rate(name) > max(_MAJORITY, _NEARLY_ALL * match_rate()):
@@ -386,7 +393,11 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
     for key in keys:
         for each in sorted(key.stems):
             by_stem.setdefault(each, []).append(key)
-    pairs = [pair for alike in by_stem.values() for pair in itertools.combinations(alike, 2)]
+    pairs = [
+        pair
+        for same_stem_keys in by_stem.values()
+        for pair in itertools.combinations(same_stem_keys, 2)
+    ]
     bare = [key for key in keys if not stem(key.column.name)]
     same_name_pairs = [
         (a, b)
@@ -403,13 +414,13 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
             _add_if_matching(source, target, links)
         else:
             same_name_pairs.append((source, target))
-    referring = {link.source for link in links.certain}
+    source_keys = {link.source for link in links.certain}
     for target in (key for key in keys if key.is_primary):
         stems = table_stems(target.table.name)
         if not (target.stems & stems or target.is_unique):
             continue
         for source in keys:
-            if source.table is not target.table and source.name not in referring:
+            if source.table is not target.table and source.name not in source_keys:
                 _link_by_table_name(source, target, stems, links)
     connected = {link.tables for link in links.certain}
     for source, target in same_name_pairs:  # such as country, or size in two unrelated meanings
@@ -463,13 +474,13 @@ def _add_if_matching(source: _CandidateKey, target: _CandidateKey, links: Links)
 def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
     amount = "almost no" if source.texts & target.texts else "no"
     for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
-        ours, theirs = (
+        source_values, target_values = (
             {text.strip().casefold().lstrip(padding) for text in key.texts}
             for key in (source, target)
         )
-        if len(ours & theirs) > 2 * len(source.texts & target.texts):
+        if len(source_values & target_values) > 2 * len(source.texts & target.texts):
             names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
-            return f"{names} have {amount} values in common, as they differ in {difference}"
+            return f"{names} have {amount} values in common because they differ in {difference}"
     return (
         f"{'.'.join(source.name)} and {'.'.join(target.name)} have {amount} values in common "
         f"(for example {source.values[0].as_py()!r} and {target.values[0].as_py()!r})"
@@ -478,15 +489,15 @@ def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
 
 def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: ColumnName) -> None:
     """Links columns by value overlap alone, such as ``buyer`` and ``people.id``."""
-    referring = {link.source for link in links.certain}
-    targets = [key for key in keys if key.is_primary and key.name not in referring]
-    taken, connected = links.columns(), {link.tables for link in links.certain}
+    source_keys = {link.source for link in links.certain}
+    targets = [key for key in keys if key.is_primary and key.name not in source_keys]
+    linked_columns, connected = links.columns(), {link.tables for link in links.certain}
     possible: list[tuple[float, Link]] = []
     for source, target in itertools.product(keys, targets):
-        if source.table is target.table or source.name in referring:
+        if source.table is target.table or source.name in source_keys:
             continue
         link, is_text = Link(source.name, target.name), source.column.dtype == "str"
-        if source.name in taken and not source.is_unique:
+        if source.name in linked_columns and not source.is_unique:
             continue
         if Link(target.name, source.name) in links.certain:
             continue
@@ -526,26 +537,33 @@ def _is_one_table(a: _CandidateKey, b: _CandidateKey, predicted: ColumnName) -> 
             return True
     rows = matching_rows([a.column], [b.column])
     for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
-        ours, theirs = a.table.columns[name], take(b.table.columns[name], rows)
-        if ours.distinct >= _MIN_VALUES and not is_row_id(ours) and ours.values == theirs.values:
+        a_column, b_column = a.table.columns[name], take(b.table.columns[name], rows)
+        if (
+            a_column.distinct >= _MIN_VALUES
+            and not is_row_id(a_column)
+            and a_column.values == b_column.values
+        ):
             return True
     return False
 
 
 def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _CandidateKey]) -> bool:
-    """Checks whether a more reliable key contradicts a link between two counters."""
-    ours, theirs = keys[link.source], keys[link.target]
-    if not all(key.is_unique and key.column.dtype == "int" for key in (ours, theirs)):
+    """Checks whether a more reliable key contradicts a link between two sequential ids."""
+    source_key, target_key = keys[link.source], keys[link.target]
+    if not all(key.is_unique and key.column.dtype == "int" for key in (source_key, target_key)):
         return False
-    if ours.is_distinctive and not ours.is_row_number:
+    if source_key.is_distinctive and not source_key.is_row_number:
         return False
-    rows = matching_rows([ours.column], [theirs.column])
-    for here, there in links.between(ours.table.name, theirs.table.name):
-        a, b = keys[ours.table.name, here], keys[theirs.table.name, there]
+    rows = matching_rows([source_key.column], [target_key.column])
+    for source_column, target_column in links.between(source_key.table.name, target_key.table.name):
+        a, b = (
+            keys[source_key.table.name, source_column],
+            keys[target_key.table.name, target_column],
+        )
         if (
-            a is ours
-            or b is theirs
-            or _credibility(a, b, links) <= _credibility(ours, theirs, links)
+            a is source_key
+            or b is target_key
+            or _credibility(a, b, links) <= _credibility(source_key, target_key, links)
         ):
             continue
         if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
@@ -600,10 +618,12 @@ def with_key_types(
         name = mixed[0]
         text = columns[name].values.cast(pa.string())
         columns[name] = replace(columns[name], dtype="str", values=text)
-        changes[name[0]] = f"has {name[1]} as text, like the column that it is linked with"
-    typed = []
+        changes[name[0]] = f"casts {name[1]} to string to match the linked column"
+    typed_tables = []
     for table in tables:
-        new = {n: columns.get((table.name, n), c) for n, c in table.columns.items()}
-        casts = [Cast(n, c.dtype) for n, c in new.items() if c.dtype != table.columns[n].dtype]
-        typed.append(replace(table, columns=new, steps=(*table.steps, *casts)))
-    return typed, changes
+        new_columns = {n: columns.get((table.name, n), c) for n, c in table.columns.items()}
+        casts = [
+            Cast(n, c.dtype) for n, c in new_columns.items() if c.dtype != table.columns[n].dtype
+        ]
+        typed_tables.append(replace(table, columns=new_columns, steps=(*table.steps, *casts)))
+    return typed_tables, changes

@@ -10,7 +10,7 @@ NEW_YORK = ZoneInfo("America/New_York")
 
 
 def midnight(year: int, month: int) -> datetime:
-    """The start of a month in New York."""
+    """Returns midnight on the first day of a month, in New York time."""
     return datetime(year, month, 1, tzinfo=NEW_YORK)
 
 

@@ -1,4 +1,4 @@
-"""Predicts at departure how many minutes late a flight will land, as a range."""
+"""Predicts quantiles of a flight's arrival delay, in minutes, at departure time."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -23,5 +23,5 @@ MODEL = CanvasModel(
     rounds=60,
     early_stopping=10,
     owner="eta",
-    description="The minutes of delay that 10, 50 and 90 % of such flights stay below.",
+    description="The 10th, 50th and 90th percentiles of the arrival delay, in minutes.",
 )

@@ -27,5 +27,5 @@ MODEL = CanvasModel(
     rounds=60,
     early_stopping=10,
     owner="eta",
-    description="How late a departing flight will land, in four classes.",
+    description="A departing flight's arrival delay, as one of four classes.",
 )

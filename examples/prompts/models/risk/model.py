@@ -13,5 +13,5 @@ MODEL = CanvasModel(
     rounds=15,
     early_stopping=4,
     owner="safety",
-    description="Probability that a prompt tries to take over the model that reads it.",
+    description="Probability that a prompt is a prompt injection attempt.",
 )

@@ -1,4 +1,4 @@
-"""Predicts whether an order will be returned, when it is placed."""
+"""Predicts at checkout whether an order will be returned."""
 
 from datetime import datetime
 

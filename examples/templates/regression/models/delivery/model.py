@@ -1,4 +1,4 @@
-"""Predicts how many minutes a delivery will take, when the parcel is picked up."""
+"""Predicts at pickup how many minutes a delivery will take."""
 
 from datetime import datetime
 
