@@ -55,7 +55,9 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
     """Raises BadInput if an input column has the same name as an output column."""
     for name in (*OUTPUT_COLUMNS, *([PREDICTED_CLASS] if answer.kind == "classes" else [])):
         if name in spine:
-            raise BadInput(f"the rows already have a column {name!r}", "Rename the column.")
+            raise BadInput(
+                f"input column {name!r} conflicts with an output column", "Rename the column."
+            )
 
 
 def predict_file(
@@ -112,6 +114,6 @@ def _open_parquet(location: ExchangePath) -> pq.ParquetFile:
 
 @functools.lru_cache(maxsize=1)
 def _load_model(path: Path, digest: str) -> tuple[Package, Runtime]:
-    """Loads a model once for all parts that a worker scores."""
+    """Loads a model, caching it across the row groups that a worker scores."""
     package = load_package(path, digest)
     return package, package.open_runtime()

@@ -52,9 +52,9 @@ MULTI_NODE_ENV: Mapping[str, str] = {
 
 
 def observes_haproxy(environ: Mapping[str, str]) -> bool:
-    """Whether a cluster with these variables counts requests at HAProxy.
+    """Whether these environment variables enable request counting at HAProxy.
 
-    A cluster started by an earlier release does not, until Ray is restarted.
+    False for a cluster started by an earlier release, until Ray is restarted.
     """
     return environ.get(_CALLBACK) == _BASE_ENV[_CALLBACK]
 
@@ -70,9 +70,11 @@ def serve_environment(
     """Returns the environment variables for the Ray head, Serve controller and replicas.
 
     Set them before the cluster starts. ``run`` is a directory for HAProxy's files. Ray always binds
-    HAProxy's metrics and stats pages to all interfaces. ``fallback_ports`` (HTTP, gRPC) belong to
-    the proxy that HAProxy uses while it knows no replica. Two platforms on one machine need
-    different ones, or they would answer each other's requests.
+    HAProxy's metrics and stats pages to all interfaces.
+
+    ``fallback_ports`` (HTTP, gRPC) belong to the proxy that HAProxy uses when no replica is
+    registered. Platforms on the same machine must use different ports, or they would receive each
+    other's requests.
     """
     return {
         **_BASE_ENV,

@@ -1,4 +1,4 @@
-"""Errors of the prediction service."""
+"""Exceptions raised by the prediction service."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class ServingError(TondoError):
 
 
 class UnknownModel(ServingError, NotFound):
-    """No model with that name is served."""
+    """The requested model is not being served."""
 
 
 class DidNotLoad(ServingError, Unavailable):
@@ -26,7 +26,7 @@ class DidNotLoad(ServingError, Unavailable):
 
 
 class Unauthorized(ServingError):
-    """The request has no API key, or an unknown one."""
+    """The request's API key is missing or invalid."""
 
 
 class Forbidden(ServingError):
@@ -34,7 +34,7 @@ class Forbidden(ServingError):
 
 
 class WrongMethod(ServingError):
-    """The path exists, but only for the method ``allowed``."""
+    """The HTTP method is not allowed for this path. ``allowed`` is the supported method."""
 
     def __init__(self, what: str, hint: str = "", allowed: str = "") -> None:
         super().__init__(what, hint)
@@ -47,7 +47,7 @@ class TooLarge(ServingError, BadInput):
 
 
 class ServerError(ServingError, Unavailable):
-    """Another server answered with status 500. The same request will probably fail again."""
+    """A remote server returned status 500. Retrying is unlikely to help."""
 
 
 class Overloaded(ServingError, Unavailable):

@@ -1,6 +1,7 @@
 """Request handling shared by all interfaces: authentication, admission, errors and metrics.
 
-Each interface converts what it receives to a ``Call``, and the reply or the error back.
+Each interface converts incoming requests to a ``Call``, and converts the reply or error to its own
+protocol.
 """
 
 from __future__ import annotations
@@ -44,8 +45,8 @@ _log = logging.getLogger("tondo.serving")
 class RequestHandler:
     """Authenticates, admits and serves a replica's requests, and counts their outcomes.
 
-    ``refusals`` takes refused requests for the audit log, if it is set. While ``is_stopping``, new
-    requests are answered with 503.
+    If set, ``refusals`` records rejected requests for the audit log. While ``is_stopping`` is True,
+    new requests receive a 503 response.
     """
 
     def __init__(self, predictor: Predictor, keys: KeyCheck, metrics: Metrics) -> None:
@@ -135,7 +136,7 @@ def _shutdown_error() -> Unavailable:
 
 
 def request_field_names(body: object) -> list[str]:
-    """The names of the fields in a JSON request, and in its first row."""
+    """Returns the field names in a JSON request and in its first row."""
     try:
         data = orjson.loads(body) if isinstance(body, bytes) else body
     except orjson.JSONDecodeError:
@@ -176,14 +177,14 @@ class RequestScope:
         if error is not None:
             if isinstance(error, NotLoaded) or not isinstance(error, Exception):
                 return  # the request is retried on the slow path, or was canceled
-            is_our_fault = current_deadline().until != CLIENT_GONE
-            status = self._handler.failed(self._call, error, is_our_fault)
+            is_server_error = current_deadline().until != CLIENT_GONE
+            status = self._handler.failed(self._call, error, is_server_error)
         latency_us = (perf_counter_ns() - self._started) / 1_000
         self._handler.metrics.answered(self._call.operation.name, status, latency_us)
 
 
 def _new_id() -> str:
-    """A unique id of 32 hex digits: a random prefix for the process, then a counter.
+    """Returns a unique 32-digit hex ID: a random per-process prefix followed by a counter.
 
     Random digits for every request would need a system call each time.
     """

@@ -1,4 +1,4 @@
-"""Structured logs: one JSON object per line, with the ids of the request if there is one."""
+"""Structured logging: one JSON object per line, tagged with the current request's IDs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def current_ids() -> dict[str, str]:
 
 @contextmanager
 def request_context(ids: Ids) -> Iterator[None]:
-    """Sets the log context to a request that another process received."""
+    """Tags log lines with the IDs of a request forwarded from another process."""
     request_id = REQUEST_ID.set(ids.get("request_id", ""))
     traceparent = TRACEPARENT.set(ids.get("traceparent", ""))
     try:

@@ -46,9 +46,9 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     for dtype, conversion in _CONVERSIONS.items():
         if names := [columns[index].name for index in sensitive if dtypes[index] == dtype]:
             yield (
-                f"predict gets {join_names(names)} as float64, and would predict differently for "
-                f"{dtype}. Convert each to the type that the code expects, as in "
-                f'rows["{names[0]}"].{conversion}, or with astype(float) to keep this behavior.'
+                f"predict receives {join_names(names)} as float64, but returns different results "
+                f"for {dtype}. Cast each column to the type that your code expects, as in "
+                f'rows["{names[0]}"].{conversion}, or use astype(float) to keep this behavior.'
             )
 
 

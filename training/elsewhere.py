@@ -18,7 +18,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def training_cutoff(parameters: Mapping[str, Any], default: datetime) -> datetime | None:
-    """Returns a model's training cutoff (default: ``default``), or None if not imported."""
+    """Returns an imported model's training cutoff or ``default``; None for other models."""
     if IMPORTED not in parameters:
         return None
     return datetime.fromisoformat(parameters[UNTIL]) if UNTIL in parameters else default
@@ -31,7 +31,7 @@ def version_training_cutoff(version: ModelVersion) -> datetime | None:
 
 
 def may_have_seen_test_rows(cutoff: datetime | None, dataset: Dataset, time_column: str) -> bool:
-    """Returns whether any test row may be at or before the training cutoff ``cutoff``."""
+    """Returns whether any test row may be at or before the training cutoff."""
     if cutoff is None:
         return False
     rows = dataset.test.table
@@ -55,6 +55,6 @@ def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time_
     return (
         f"{parameters[IMPORTED]} may have been trained on the test rows: "
         f"{overlap_count:,} of {len(rows):,} "
-        f"are not later than its newest training row, {parameters[UNTIL]}; give the model a "
-        "TimeSplit whose test period starts after that, and import it again"
+        f"are at or before its training cutoff, {parameters[UNTIL]}; use a "
+        "TimeSplit whose test period starts after the cutoff, and import the model again"
     )

@@ -33,9 +33,10 @@ class Label:
 def label_change(old: Label, new: Label, training_sets: Path) -> str:
     """Describes how the label has changed, or returns "" if no change is detected.
 
-    The rows shared by both training sets are the best evidence. A new definition that produces the
-    same values, such as a renamed column, is not a change. An unchanged definition is a change if
-    most values differ, as with a new unit; a few differences are ordinary corrections.
+    Label values are compared on the rows shared by both training sets. A new definition that
+    produces the same values, such as a renamed column, is not reported. If the definition is
+    unchanged, a change is reported only when most values differ, as with a new unit; a few
+    differences are treated as corrections.
     """
     is_redefined = bool(old.definition and new.definition and old.definition != new.definition)
     shared = _shared_labels(old, new, training_sets, needs_time=not is_redefined)
@@ -44,8 +45,8 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
             return ""
         return f"the label has changed from {old.definition} to {new.definition}"
     if shared and (changed := _difference_mask(*shared, _CORRECTION_TOLERANCE)).mean() > 0.5:
-        rows = f"{changed.sum():,} of the {len(changed):,} rows that both versions have"
-        return f"the label has changed: it has a different value in {rows}"
+        rows = f"{changed.sum():,} of the {len(changed):,} rows shared by both versions"
+        return f"the label has changed: its value differs in {rows}"
     return ""
 
 

@@ -30,12 +30,12 @@ def describe_leak(
     missing = np.isnan(values)
     by_missing = explained_variance(missing.astype(np.float64), outcome) if missing.any() else 0.0
     if by_missing > limit:
-        return f"whether {name} is filled in explains {by_missing:.0%} of the outcome"
+        return f"whether {name} is missing explains {by_missing:.0%} of the outcome"
     by_value = explained_variance(values, outcome)
     if by_value > limit:
         return f"{name} alone explains {by_value:.0%} of the outcome"
     if is_id and by_value > _ID_LEAK_THRESHOLD:
-        return f"{name} differs in every row, but explains {by_value:.0%} of the outcome"
+        return f"{name} looks like a unique ID, but explains {by_value:.0%} of the outcome"
     return ""
 
 

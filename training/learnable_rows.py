@@ -28,7 +28,9 @@ def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
     table = rows.scan(rows.latest(), spine_columns(model, ()))
     newest = pc.max(build_spine(model, table, ()).column(model.spine.time))
     if not newest.is_valid:
-        raise BadInput(f"{model.family}: no row of {model.spine.place} has a time and a label")
+        raise BadInput(
+            f"{model.family}: no row of {model.spine.place} has both a timestamp and a label"
+        )
     micros = newest.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).as_py()
     return replace(model, split=model.split.at(micros + 1))
 
@@ -56,12 +58,12 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
         infinite_count = int(np.isinf(numbers.to_numpy()).sum()) if is_float else 0
         if infinite_count:
             raise BadInput(
-                f"{model.family}: {infinite_count:,} labels of the {name} rows are infinite",
+                f"{model.family}: {infinite_count:,} labels in the {name} split are infinite",
                 "Filter out those rows with where=… in the spine.",
             )
     if "imported" not in model.parameters:
         _check_label_not_constant(
-            model, "training", splits["train"], "Training needs two or more values."
+            model, "training", splits["train"], "Training requires at least two distinct labels."
         )
     if model.metric == "auc":
         _check_label_not_constant(

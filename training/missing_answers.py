@@ -48,11 +48,13 @@ def non_finite_prediction_remarks(
 def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
     """Warns about columns in which a missing value causes the model to raise an error."""
     columns = dataset.columns
-    gaps: dict[int, object] = {
+    null_overrides: dict[int, object] = {
         index: None for index, c in enumerate(columns) if getattr(c.expr, "op", "") != "fill_null"
     }
     with suppress(ProcessEnded):
-        if names := [columns[i].name for i in failing_indexes(runtime, gaps, dataset.test.matrix)]:
+        if names := [
+            columns[i].name for i in failing_indexes(runtime, null_overrides, dataset.test.matrix)
+        ]:
             yield (
                 f"The model fails if a value is missing in {join_names(names)}, and one such row "
                 "fails the whole batch. To prevent this, use fill_null in columns= in model.py."

@@ -1,4 +1,4 @@
-"""Detects when a version omits rows that the champion had, as with a new ``where`` filter."""
+"""Detects when a version's dataset omits rows that the champion used, e.g. due to a filter."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
         missing = max(missing, before.num_rows - (pc.sum(is_kept).as_py() or 0))
     if missing > _MIN_MISSING_FRACTION * before.num_rows:
         yield (
-            f"It lacks {missing:,} of the {before.num_rows:,} rows that the champion had from the "
-            "same period. If where= excludes them, the metrics and gates do not cover those "
-            "rows, and the model may perform much worse on them."
+            f"This version's dataset lacks {missing:,} of the {before.num_rows:,} rows that the "
+            "champion used for the same period. Rows excluded by where= are not covered by the "
+            "metrics and gates, so the model may perform much worse on them."
         )
 
 

@@ -1,4 +1,4 @@
-"""Warns when Tondo sorts or names the outputs of a model that it did not train."""
+"""Warnings about reordered quantiles and unnamed outputs in imported or custom models."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator
     scores = runtime.unordered.predict(rows)
     if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
         yield (
-            f"Its quantiles cross or are out of order in {count:,} of the {len(rows):,} test "
-            "rows. Tondo sorts them, so that the returned quantiles are in ascending order."
+            f"The predicted quantiles cross or are out of order in {count:,} of the {len(rows):,} "
+            "test rows. Tondo sorts the quantiles in ascending order before returning them."
         )
 
 

@@ -44,11 +44,11 @@ def locate(path: Path, project: Path) -> Path:
     if not matches:
         raise BadInput(
             f"the model's files were not found at {' or '.join(map(str, candidates))}",
-            "Use a path in the project. Files that Git ignores are not sent to a platform.",
+            "Use a path in the project. Files that Git ignores are not uploaded to the platform.",
         )
     if len(matches) > 1 and _digest(matches[0]) != _digest(matches[1]):
         raise BadInput(
-            f"the model's files could be {matches[0]} or {matches[1]}, which differ",
+            f"the path to the model's files is ambiguous: {matches[0]} and {matches[1]} differ",
             f"Train from {project}, or use an absolute path.",
         )
     return matches[0]

@@ -43,8 +43,8 @@ def lost_precision(
             example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
             return (
                 f"Models read {name} as float32, which loses precision: {len(distinct):,} "
-                f"values become {remaining:,}. Subtract an offset in its feature view or in the "
-                f"model's columns ({example}), and train again."
+                f"distinct values collapse to {remaining:,}. Subtract an offset in the feature "
+                f"view or in the model's columns ({example}), and train again."
             )
     return ""
 

@@ -20,7 +20,7 @@ def pretrained_file(name: str, file: str) -> Path:
         if (folder / file).is_file():
             return folder / file
         raise BadInput(
-            f"the pretrained model {name} has no {file}",
+            f"pretrained model {name} has no {file} file",
             "Save the model with save_pretrained() from transformers.",
         )
     repository, _, revision = name.partition("@")
@@ -30,6 +30,6 @@ def pretrained_file(name: str, file: str) -> Path:
         return Path(hf_hub_download(repository, file, revision=revision or None))
     except Exception as error:  # the client raises errors from several libraries
         raise BadInput(
-            f"{file} of the pretrained model {name!r} cannot be loaded: {reason(error)}",
+            f"cannot load {file} from pretrained model {name!r}: {reason(error)}",
             install_hint(error) or "Use the name of a model on Hugging Face, or a local folder.",
         ) from error

@@ -71,16 +71,14 @@ def decide(
         return Hold(unfit)
     value = candidate.get(primary)
     if value is None:
-        return Hold(
-            f"its {primary} cannot be measured: the test period has labels of one class only"
-        )
+        return Hold(f"{primary} cannot be measured: the test period contains only one class")
     if not math.isfinite(value):
-        return Hold(f"its {primary} is {value}: some of its predictions are not numbers")
+        return Hold(f"{primary} is {value}: some predictions are NaN or infinite")
     if problem := next(_failed_gates(candidate, value, gates, primary), ""):
         return Hold(problem)
     benchmark = champion.get(primary) if champion else None
     if benchmark is not None and not math.isfinite(benchmark):
-        not_compared = f"its {primary} is {benchmark}, as some of its predictions are not numbers"
+        not_compared = f"its {primary} is {benchmark} because some predictions are NaN or infinite"
     if not_compared:
         return Hold(f"the champion could not be compared: {not_compared}")
     if champion is None or benchmark is None:
@@ -97,9 +95,9 @@ def decide(
     is_worse = _is_worse(
         value, benchmark - gates.max_loss * (1 if primary in HIGHER_IS_BETTER else -1), primary
     )
-    chance = margin(primary) if is_worse else 0.0
-    if is_worse and not loss <= gates.max_loss + chance:
-        margin_note = f", plus {score_text(chance)} for chance" if chance else ""
+    noise_margin = margin(primary) if is_worse else 0.0
+    if is_worse and not loss <= gates.max_loss + noise_margin:
+        margin_note = f" plus a noise margin of {score_text(noise_margin)}" if noise_margin else ""
         return Hold(f"{regression_message} by more than {score_text(gates.max_loss)}{margin_note}")
     if primary != _LOG_LOSS and (
         reason := _check_log_loss_gate(candidate, champion, gates, rows, margin)
@@ -112,17 +110,17 @@ def decide(
     reason = (
         f"{primary} {score_text(value)} against the champion's {score_text(benchmark)} on {rows}"
     )
-    return Promote(f"{reason}; the difference may be chance" if chance else reason)
+    return Promote(f"{reason}; the difference is not significant" if noise_margin else reason)
 
 
 def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
     if gates.min_primary is not None and _is_worse(value, gates.min_primary, primary):
-        yield f"{primary} {score_text(value)} misses the gate of {score_text(gates.min_primary)}"
+        yield f"{primary} {score_text(value)} fails the gate of {score_text(gates.min_primary)}"
     bound, error = gates.max_calibration_error, candidate.get("calibration_error")
     if bound is not None and (error is None or not error <= bound):
         status = "could not be measured" if error is None else f"is {score_text(error)}"
-        yield f"calibration error {status}, the gate is {score_text(bound)}"
+        yield f"calibration error {status}, but the gate allows at most {score_text(bound)}"
 
 
 def _check_log_loss_gate(
@@ -141,8 +139,9 @@ def _check_log_loss_gate(
     if loss <= allowed or loss <= champion_loss + margin(_LOG_LOSS):
         return ""
     return (
-        f"its probabilities are worse than the champion's: {_LOG_LOSS} {score_text(loss)} against "
-        f"{score_text(champion_loss)} on {rows}, and the gate allows {max_rise:.0%} more"
+        f"the predicted probabilities are worse than the champion's: {_LOG_LOSS} "
+        f"{score_text(loss)} versus {score_text(champion_loss)} on {rows}; the gate allows an "
+        f"increase of at most {max_rise:.0%}"
     )
 
 

@@ -25,7 +25,7 @@ class ModelInputs(TypedDict, total=False):
 
 
 class ModelOrigin(TypedDict, total=False):
-    """The exported version that a model was imported from; empty if it was registered here."""
+    """The source of a version imported from another installation; empty for local versions."""
 
     version: str
     key: str

@@ -73,7 +73,7 @@ def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]
     valid_names = {*views.values(), *(column.name for column in dataset.columns)}
     for name in sorted(item_names - valid_names):
         raise BadInput(
-            f"{model.family}: items has {name!r}, which is neither a view nor a column",
+            f"{model.family}: {name!r} in the items parameter is neither a view nor a column",
             did_you_mean(name, valid_names, "names"),
         )
     items = [
@@ -84,14 +84,14 @@ def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]
     query_columns = [column for column in dataset.columns if column not in items]
     if not (query_columns and items):
         raise BadInput(
-            f"{model.family}: no column is left for the {'item' if query_columns else 'query'}",
+            f"{model.family}: the {'item' if query_columns else 'query'} tower has no columns",
             "List the item's views in items. All other columns belong to the query.",
         )
     plans = plan_of(dataset.plan, query_columns), plan_of(dataset.plan, items)
     tower_inputs = [{*side.key_columns, *side.request_columns} for side in plans]
     if shared := sorted(set.intersection(*tower_inputs)):
         raise BadInput(
-            f"{model.family}: the query columns and the item columns need the same "
+            f"{model.family}: the query and item towers must not share inputs, but both use "
             f"{', '.join(shared)}",
             "List all of the item's views in items, and remove columns that compare both sides.",
         )

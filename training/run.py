@@ -269,7 +269,9 @@ def _apply_gates(
     constant = check_against_constant(model, dataset, scores, validation_scores)
     comparison = Comparison()
     if inputs.champion and inputs.label_change:
-        comparison = Comparison(problem=f"{inputs.label_change}, so the two are not comparable")
+        comparison = Comparison(
+            problem=f"{inputs.label_change}, so the versions are not comparable"
+        )
     elif inputs.champion and (import_warning := _import_leakage_warning(model, dataset)):
         comparison = Comparison(problem=import_warning)
     elif inputs.champion:
@@ -315,8 +317,8 @@ def _apply_gates(
         remarks.append(constant.problem or constant.doubt)
     if dataset.answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         remarks.append(
-            "Its probabilities are all 0 or 1, as if they were classes. If it has predict_proba, "
-            "return that instead of predict."
+            "The predicted probabilities are all 0 or 1, which suggests that they are class "
+            "labels. If the model has predict_proba, call it instead of predict."
         )
     elif dataset.answer.kind in ("probability", "classes") and not hold_reason:
         remarks += calibration_remarks(dataset.test.label, scores)
@@ -349,7 +351,7 @@ def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
     message = f"{model.parameters[IMPORTED]} may have been trained on the test rows"
     if UNTIL in model.parameters:
         reason = describe_test_overlap(model.parameters, dataset, model.spine.time)
-        return reason or f"{message}, which have no times to compare with --learned-until"
+        return reason or f"{message}, which have no timestamps to compare with --learned-until"
     return f"{message}; if it was not, import it with --learned-until"
 
 
@@ -368,7 +370,7 @@ def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
 def _missing_features_problem(dataset: Dataset) -> str:
     """Returns a message if all features are missing throughout any split; else ""."""
     empty = [name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()]
-    return f"all its features are missing in all rows for {', '.join(empty)}" if empty else ""
+    return f"all features are missing in all rows for {', '.join(empty)}" if empty else ""
 
 
 def _build_draft(
@@ -412,7 +414,7 @@ def _build_draft(
 
 
 def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
-    """Returns the features that the model cannot use, unless it declares its columns."""
+    """Returns the features dropped by default column selection; empty if columns are declared."""
     used_columns = {name for column in dataset.columns for name in column.expr.names()}
     expected = used_columns | model.left_out
     unused_refs = [output.ref for output in dataset.plan.outputs if output.column not in expected]
@@ -424,7 +426,7 @@ def _plot_curves(
 ) -> tuple[Path | None, str]:
     """Plots the ROC and calibration curves of a model that predicts a probability.
 
-    If its library is missing, the returned string explains how to install it. The plot is cached,
+    If Matplotlib is missing, the returned string explains how to install it. The plot is cached,
     because drawing it takes longer than loading all cached steps.
     """
     path = stepper.context.folder / "evaluation.png"

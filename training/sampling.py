@@ -26,7 +26,8 @@ def sample_fraction(text: str, rows: int) -> float:
     fraction = size / 100 if is_percent else size / max(rows, 1)
     if size <= 0 or (is_percent and fraction > 1):
         raise BadInput(
-            f"{text!r} is not a sample size", "Pass a percentage such as 1%, or a number of rows."
+            f"{text!r} is not a valid sample size",
+            "Pass a percentage such as 1%, or a number of rows.",
         )
     return min(fraction, 1.0)
 

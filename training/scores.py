@@ -188,7 +188,7 @@ def reciprocal_rank(ranks: Floats) -> float | None:
 
 
 def is_calibrated(error: float, score: Floats) -> bool:
-    """Returns whether a calibration error is small relative to the rarer outcome's rate."""
+    """Returns whether a calibration error is small relative to the minority class rate."""
     rate = float(score.mean())
     return error <= _CALIBRATION_TOLERANCE * min(rate, 1 - rate)
 

@@ -57,7 +57,7 @@ def read_spine(
     plans: Sequence[ServicePlan],
     sources: Iterable[Source] = (),
 ) -> pa.Table:
-    """Reads the spine from a table snapshot, deduplicated by event ID as features are.
+    """Reads the spine from a table snapshot, deduplicating rows by event ID.
 
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """

@@ -175,7 +175,8 @@ class RandomSplit:
         check_fields(self)
         if not self.columns:
             raise DefinitionError(
-                "a random split needs columns", 'Pass a column name, such as by="customer_id".'
+                "a random split requires at least one column to hash",
+                'Pass a column name, such as by="customer_id".',
             )
         fractions = (self.validate, self.test)
         if min(fractions) * PARTS < 1 or sum(fractions) * PARTS > PARTS - 1:

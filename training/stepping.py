@@ -96,7 +96,7 @@ class Stepper:
         return self._load_or_compute(name, code, context, digests, work)
 
     def run_until(self, last: str) -> None:
-        """Adds the outputs of all steps up to ``last`` to ``outputs``."""
+        """Runs all steps up to and including ``last``, storing their results in ``outputs``."""
         for name in STEPS[: STEPS.index(last) + 1]:
             if name not in self.outputs:
                 self.outputs[name] = self.run(name)

@@ -8,11 +8,11 @@ from tondo.training.package.columns import MatrixColumn
 
 
 def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[str]:
-    """Warns if a tensor for the ``old`` columns would be accepted, but misread."""
+    """Warns if the new model would silently misread tensors built for the ``old`` columns."""
     if len(old) == len(new) and not all(map(_is_compatible, old, new)):
         yield (
-            "Its columns or category codes differ from the champion's. This only matters to /v2 "
-            "clients that send a single tensor: they must read the model's metadata again."
+            "This version's columns or category codes differ from the champion's, so /v2 "
+            "clients that send a single tensor must reload the model's metadata."
         )
 
 

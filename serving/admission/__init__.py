@@ -1,4 +1,4 @@
-"""Admission control: refuses requests that would be late or crowd out others."""
+"""Admission control: rejects requests that would miss their deadline or starve others."""
 
 from tondo.serving.admission.admission import LONG, TIMEOUT, Admission, Admitted, headers_of
 from tondo.serving.admission.shedding import Shedding

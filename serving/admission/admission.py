@@ -58,15 +58,15 @@ class Admitted(Deadline):
         self,
         admission: Admission,
         clock: Clock,
-        came: int,
-        until: int,
+        arrival_ns: int,
+        deadline: int,
         lane: Lane,
         size: int,
         expected: float,
     ) -> None:
         self._clock = clock
-        self._came = came
-        self.until = until
+        self._came = arrival_ns
+        self.until = deadline
         self._admission = admission
         self._lane = lane
         self._size = size
@@ -151,7 +151,7 @@ class Admitted(Deadline):
 
 
 class _DirectRequest(Admitted):
-    """An admitted request that the front door cannot count."""
+    """An admitted request that HAProxy cannot count, such as a gRPC or Ray handle call."""
 
     __slots__ = ()
 
@@ -184,16 +184,18 @@ class Admission:
         self.in_flight = 0
         self.waiting = self.waiting_beside = 0.0
 
-    async def admit(self, path: str, headers: Mapping[bytes, bytes], came: int = 0) -> Admitted:
-        """Calls ``enter`` as soon as the response to a preceding long request has been sent."""
+    async def admit(
+        self, path: str, headers: Mapping[bytes, bytes], arrival_ns: int = 0
+    ) -> Admitted:
+        """Waits for any preceding long request's response to be sent, then calls ``enter``."""
         # Not in ``enter``: short requests that are answered at once never reach a model's process.
         CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
         if BUSY.is_stuck:
             await BUSY.turn()
-        return self.enter(path, headers, came)
+        return self.enter(path, headers, arrival_ns)
 
-    def enter(self, path: str, headers: Mapping[bytes, bytes], came: int = 0) -> Admitted:
-        """Admits a request and sets its deadline, counted from its arrival (``came``, ns) if known.
+    def enter(self, path: str, headers: Mapping[bytes, bytes], arrival_ns: int = 0) -> Admitted:
+        """Admits a request and sets its deadline, counted from ``arrival_ns`` if known.
 
         Raises TooLarge, Overloaded, or DeadlinePassed if the request allows too little time.
         """
@@ -202,8 +204,8 @@ class Admission:
         lane = self._paths.get(path) or self._lane(path)
         timeout, now = headers.get(TIMEOUT), self._clock.now()
         allowed = budget = lane.budget if timeout is None else _parse_timeout(timeout)
-        if came:
-            budget -= (perf_counter_ns() - came) // 1_000
+        if arrival_ns:
+            budget -= (perf_counter_ns() - arrival_ns) // 1_000
         else:
             self._has_untimed = True
         length = int(headers.get(_LENGTH, 0))
@@ -222,12 +224,12 @@ class Admission:
             except Overloaded:
                 BUSY.refused += int(lane.cost(size) * 1_000)  # another replica could have answered
                 raise
-            budget -= 0 if came else self.shedding.wait  # it has already waited
+            budget -= 0 if arrival_ns else self.shedding.wait  # it has already waited
         if not self._lag.is_watching:
             self._lag.watch()
-        until = now + budget
-        kind = _DirectRequest if not came and DIRECT in headers else Admitted
-        admitted = kind(self, self._clock, until - allowed, until, lane, size, expected)
+        deadline = now + budget
+        kind = _DirectRequest if not arrival_ns and DIRECT in headers else Admitted
+        admitted = kind(self, self._clock, deadline - allowed, deadline, lane, size, expected)
         set_deadline(admitted)
         return admitted
 
@@ -240,16 +242,16 @@ class Admission:
         return expected
 
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
-        """Counts a request that ended with an error status, if that is the service's fault."""
+        """Records a failed request, unless the client caused the failure."""
         if self.is_at_fault(path, status, headers):
             outcomes = (self._paths.get(path) or self._lane(path)).outcomes
             outcomes.failed += 1
             outcomes.direct_failed += DIRECT in headers
 
     def is_at_fault(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> bool:
-        """Whether an error status is the service's fault.
+        """Whether an error status counts as a server-side failure.
 
-        It is not if the client made a mistake, or allowed less time than the latency SLO.
+        Statuses 429 and 5xx count, except a 504 whose timeout was shorter than the latency SLO.
         """
         if status != 504 or (timeout := headers.get(TIMEOUT)) is None:
             return status == 429 or status >= 500
@@ -281,7 +283,7 @@ class Admission:
     def _check_capacity(
         self, lane: Lane, length: int, budget: int, waiting: float, expected: float, now: int
     ) -> None:
-        """Raises an error if the request must be refused."""
+        """Rejects a request that is too large, exceeds capacity or would miss its deadline."""
         if length > MAX_BODY:
             raise too_large(length)
         if lane.busy >= _MAX_PER_MODEL:
@@ -296,12 +298,12 @@ class Admission:
             lane.doubt(length.bit_length())
             raise DeadlinePassed(
                 f"the request would take {(queue + expected) / 1_000:.1f} ms, but has only "
-                f"{max(budget, 0) / 1_000:g} ms",
+                f"{max(budget, 0) / 1_000:g} ms until its deadline",
                 "Increase the timeout, or send fewer rows per request.",
             )
         # Less important requests are refused as long as this one is, if they are in its queue.
         (self.shedding_beside if is_long else self.shedding).close(rank, now)
-        what = f"the request would be late after {queue / 1_000:.0f} ms of queued work"
+        what = f"the request would miss its deadline behind {queue / 1_000:.0f} ms of queued work"
         raise _with_retry_after(Overloaded(what, _RETRY_HINT), queue)
 
     def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
@@ -315,7 +317,7 @@ class Admission:
         if closed is None and rank >= long_shedding.open(now) and is_long:
             closed = long_shedding
         if closed is not None:
-            what = f"the replica is overloaded and refuses requests of tier {lane.tier}"
+            what = f"the replica is overloaded and is rejecting tier {lane.tier} requests"
             raise _with_retry_after(
                 Overloaded(what, _RETRY_HINT), closed.time_until_open(rank, now)
             )
@@ -354,17 +356,17 @@ class Admission:
         return self._lanes[subject]
 
     def _outcomes_of(self, model: str) -> Outcomes:
-        """Returns a model's counters, which outlive its lane. Evicts unused ones when full."""
+        """Returns a model's request counters, evicting unused counters if there are too many."""
         if model not in self._outcomes and len(self._outcomes) >= _MAX_LANES:
             self._outcomes = {name: o for name, o in self._outcomes.items() if any(o.data())}
         return self._outcomes.setdefault(model, Outcomes())
 
 
-def headers_of(length: int, left_us: int | None = None) -> dict[bytes, bytes]:
+def headers_of(length: int, remaining_us: int | None = None) -> dict[bytes, bytes]:
     """Builds the equivalent HTTP headers for a gRPC or Ray handle request."""
     headers = {_LENGTH: b"%d" % length, DIRECT: b""}
-    if left_us is not None:
-        headers[TIMEOUT] = b"%f" % (min(max(left_us, 1), DAY) / SECOND)
+    if remaining_us is not None:
+        headers[TIMEOUT] = b"%f" % (min(max(remaining_us, 1), DAY) / SECOND)
     return headers
 
 

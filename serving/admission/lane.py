@@ -1,4 +1,4 @@
-"""Statistics of one model's requests: how many are in flight, and what they cost."""
+"""Per-model request statistics: in-flight counts and cost estimates."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Outcomes:
         return self.answered, self.failed, self.late
 
     def direct_data(self) -> tuple[int, int, int]:
-        """Returns the counts that only a replica has: direct requests and late responses."""
+        """Returns the counts that HAProxy cannot observe: direct requests and late responses."""
         return self.direct_answered, self.direct_failed, self.late
 
 
@@ -42,10 +42,10 @@ _SMOOTHING = 16
 class Lane:
     """The admission state of one model. Durations are in µs.
 
-    ``costs`` has estimates by size, which is the bit length of the body length. An estimate falls
-    at once and rises slowly, so that a request is refused for its cost only if it would be late
-    even in the best case. ``took`` is the total time of all requests. Short requests need no
-    estimate; only their number (``short``) and total time (``short_us``) are known.
+    ``costs`` contains a cost estimate per size bucket (the bit length of the body size). Estimates
+    drop immediately and rise slowly, so a request is rejected only if it would miss its deadline
+    even in the best case. ``took`` is the total processing time. For short requests, only the count
+    (``short``) and total time (``short_us``) are tracked.
     """
 
     __slots__ = (
@@ -86,7 +86,7 @@ class Lane:
         return self.costs[size] or self.short_us / max(self.short, 1)
 
     def doubt(self, size: int) -> None:
-        """Lowers the estimate after a refusal, so that another request is soon admitted."""
+        """Lowers a size bucket's cost estimate after a rejection, so that it is soon retested."""
         self.costs[size] -= self.costs[size] / _SMOOTHING
 
     def spend(self, cost: int, share: float, now: int) -> None:
@@ -95,7 +95,7 @@ class Lane:
         self.filled = now
 
     def is_over(self, share: float, now: int) -> bool:
-        """Whether the model has recently used more than its share."""
+        """Whether the model has recently exceeded its fair share of processing time."""
         return self._tokens_at(share, now) < 0
 
     def _tokens_at(self, share: float, now: int) -> float:

@@ -1,8 +1,8 @@
 """Load shedding: rejects the lowest-priority requests first under overload.
 
-Each tier has two ranks: models that have used more than their share of the time are refused before
-the others. One number says how many ranks are open, so that no request is refused while a less
-important one is admitted.
+Each tier has two priority ranks, so that models exceeding their fair share of time are shed first.
+A single cutoff determines which ranks are admitted, so a request is never shed while a
+lower-priority request is admitted.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _PERIOD_S = 0.01
 
 
 class LoopLag:
-    """Calls ``on_lag`` with the lag of the event loop (µs) while there are requests.
+    """Reports event loop lag (µs) to ``on_lag`` while requests are arriving.
 
-    The lag is how late a timer fires, but at most the CPU time that the loop used. On a busy
-    machine, timers of idle processes are late as well, but refusing requests would not help.
-    ``on_lag`` returns whether to measure again even if no more requests arrive.
+    Lag is a timer's delay, capped at the loop's CPU time. The cap excludes delays caused by other
+    processes, which shedding requests would not fix. ``on_lag`` returns whether to measure again
+    even if no more requests arrive.
     """
 
     __slots__ = ("_due", "_on_lag", "_used", "is_watching")
@@ -54,17 +54,17 @@ _INTERVAL = 100 * MILLISECOND
 _REOPEN_INTERVAL = 250 * MILLISECOND
 
 
-def rank_of(tier: int, is_over: bool) -> int:
+def rank_of(tier: int, is_over_share: bool) -> int:
     """Returns a request's priority rank. Rank 0 is shed last."""
-    return 2 * (tier - 1) + is_over
+    return 2 * (tier - 1) + is_over_share
 
 
 class Shedding:
-    """Closes a rank for each 100 ms in which every request waited for more than 20 ms.
+    """Decides which priority ranks to admit, based on queueing delay. Times are in µs.
 
-    A single pause does not count, because requests after it no longer wait. For each 250 ms without
-    such an interval, a rank opens again. Rank 0 never closes: its requests are refused only if they
-    would be late. Times are in µs.
+    One more rank is shed after each 100 ms interval in which every request waited over 20 ms, so a
+    single pause has no effect. One rank is readmitted after each 250 ms without overload. Rank 0 is
+    never shed: its requests are rejected only if they would miss their deadline.
     """
 
     def __init__(self) -> None:

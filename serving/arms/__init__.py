@@ -1,1 +1,1 @@
-"""Several versions of a model at once, for rollouts and experiments."""
+"""Serves several versions of a model side by side, for rollouts and experiments."""

@@ -39,7 +39,7 @@ class Tally:
         self.reason = self.reason or reason
 
     def merge(self, other: Tally) -> Tally:
-        """The sum of two tallies."""
+        """Returns the sum of this tally and ``other``."""
         return Tally(
             self.requests + other.requests,
             self.failed + other.failed,
@@ -55,7 +55,7 @@ class Tally:
 
 
 class Evidence:
-    """Collects statistics for a split's arms. Responses slower than ``late_us`` are late."""
+    """Collects per-arm statistics for a traffic split. ``late_us`` is the latency SLO."""
 
     def __init__(self, late_us: int = 0, model: str = "") -> None:
         self._model = model
@@ -74,11 +74,11 @@ class Evidence:
         if self._late_us and perf_counter_ns() - started > self._late_us * 1_000:
             tally.late += 1
         if not is_complete(response):
-            tally.fail("it predicts NaN or infinity")
+            tally.fail("the model predicts NaN or infinity")
         return response
 
     def fail(self, arm: str, error: Exception) -> None:
-        """Counts a request that an arm failed to answer."""
+        """Records a failed request for an arm."""
         tally = self._tallies[arm]
         tally.requests += 1
         if not tally.reason:

@@ -56,7 +56,7 @@ class Split:
 
 
 def serving_name(model: str, arm: str) -> str:
-    """The name under which the replicas serve an arm of a model."""
+    """Returns the internal name under which replicas serve a model's arm."""
     return model if arm == CURRENT else f"{model}@{arm}"
 
 

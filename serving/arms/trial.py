@@ -23,7 +23,7 @@ Under load a request takes longer, and so does the pause.
 
 
 class Shadows:
-    """A thread that all shadows of a replica share."""
+    """The worker thread shared by all shadow models in a replica."""
 
     def __init__(self) -> None:
         self.count = 1
@@ -83,7 +83,7 @@ class Trial:
     def answer(
         self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: PredictFn
     ) -> JsonAnswer:
-        """Predicts with the rows' arm, falling back to the current version on failure.
+        """Routes a request to its assigned arm, falling back to the current version.
 
         A failure counts against the arm only if the current version succeeds. Otherwise, one
         client's invalid requests could abort a rollout.
@@ -130,7 +130,7 @@ class Trial:
         )
 
     def _record_timeout(self, arm: str, error: DeadlinePassed, started: int) -> None:
-        """Counts a failure, unless the client allowed less time than the SLO does."""
+        """Counts a timeout as a failure, unless the client's deadline was below the SLO."""
         if perf_counter_ns() - started >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 

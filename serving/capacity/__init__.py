@@ -1,1 +1,1 @@
-"""The capacity of the service: load, number of replicas, dedicated replicas, CPU affinity."""
+"""Capacity management: load measurement, autoscaling, dedicated replicas and CPU affinity."""

@@ -40,8 +40,8 @@ def update_history(
 def stabilize(history: ReplicaHistory, current: int, now: float, up_s: float, down_s: float) -> int:
     """Returns the target replica count after applying the stabilization windows.
 
-    It rises to the smallest number needed within the last ``up_s`` seconds, and falls to the
-    largest number needed within the last ``down_s``, so that short changes of load have no effect.
+    Scales up to the minimum count required in the last ``up_s`` seconds, and down to the maximum
+    required in the last ``down_s`` seconds, so brief load changes are ignored.
     """
     return max(
         min(_counts_since(history, now - up_s)),

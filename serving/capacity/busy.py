@@ -1,7 +1,7 @@
-"""Measures how long the event loop is busy, and how long requests wait for it meanwhile.
+"""Measures event loop utilization and request queueing time.
 
-The loop works on one request at a time. While a request is long, or waits for a dead store, others
-wait in their sockets with their deadlines running, and finished responses are not sent.
+The loop handles one request at a time. While it is blocked by a long request or an unresponsive
+store, other requests use up their deadlines in socket buffers, and finished responses are not sent.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ class BusyLoop:
         self.answering = self.refused = 0
         self.is_stuck = False
 
-    def worked(self, started: int, ended: int) -> None:
-        """Records that the loop was busy with a request between two times (ns)."""
-        self.answering += ended - started
-        if ended - started > _LONG_NS:
-            self._busy_until = ended
+    def worked(self, start_ns: int, end_ns: int) -> None:
+        """Records the start and end time (ns) of a request that the loop processed."""
+        self.answering += end_ns - start_ns
+        if end_ns - start_ns > _LONG_NS:
+            self._busy_until = end_ns
             if not self.is_stuck:
                 self.is_stuck = True
                 asyncio.get_running_loop().call_soon(self._resume)
@@ -47,9 +47,10 @@ class BusyLoop:
             await asyncio.sleep(0)
 
     def came(self, connection: Any, now: int) -> int:
-        """The arrival time of a request that was just read from a socket.
+        """Returns the arrival time (ns) of a request that was just read from a socket.
 
-        It is read from the kernel only after long work, because requests hardly wait otherwise.
+        The kernel is queried only if the loop was recently blocked. Otherwise, the wait is
+        negligible and ``now`` is returned.
         """
         if now - self._busy_until > _RECENT_NS:
             return now
@@ -58,7 +59,7 @@ class BusyLoop:
         return now - wait_ns
 
     def waited(self) -> int:
-        """The longest time (ns) that a request has waited to be read since the last call."""
+        """Returns and resets the longest time (ns) that a request waited in its socket."""
         longest, self._longest = self._longest, 0
         return longest
 
@@ -71,7 +72,7 @@ BUSY = BusyLoop()
 
 
 def _socket_wait_ms(connection: Any) -> int:
-    """The approximate time since the last bytes arrived; 0 if it is not known."""
+    """Returns the approximate time (ms) since a socket last received data, or 0 if unknown."""
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)
         (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECEIVED)
@@ -87,8 +88,8 @@ Times = Sequence[int]
 def utilization(before: Times, after: Times) -> float:
     """Returns a process's utilization between two samples.
 
-    Work is the larger of the CPU time of the process and the time that its loop spent on requests,
-    which includes waiting for a store.
+    Busy time is the greater of CPU time and time spent serving requests (including store waits),
+    plus the estimated cost of rejected requests.
     """
     elapsed_ns, cpu_ns, serving_ns, rejected_ns = (
         b - a for a, b in zip(before, after, strict=True)
@@ -102,7 +103,7 @@ def times() -> Times:
 
 
 class UtilizationMeter:
-    """Returns the load of the process since the last call. Each caller needs its own instance."""
+    """Measures process utilization between calls. Each caller needs its own instance."""
 
     def __init__(self, now: Callable[[], Times] = times) -> None:
         self._now = now

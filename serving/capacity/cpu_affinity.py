@@ -1,11 +1,10 @@
-"""Pins the event loops of replicas to CPU cores.
+"""Pins replica event loops to CPU cores.
 
-Each replica's event loop keeps a core of its own, because the kernel otherwise moves it between
-requests and it finds cold caches. A loop that waits for its core for more than a quarter of the
-time moves to another, which also leaves cores to training jobs and other containers. Cores are
-chosen by number, not by load, so a replica may share a busy core for up to ten seconds.
+Without pinning, the kernel migrates a loop between cores, leaving it with cold caches. Pinning
+increases throughput by about 20%. A loop that waits for its core more than 25% of the time moves to
+another core, which also frees cores for training jobs and other containers.
 
-A pinned replica answers a fifth more requests in the same time.
+Cores are chosen regardless of load, so a replica may share a busy core for up to ten seconds.
 """
 
 from __future__ import annotations
@@ -30,10 +29,10 @@ _everywhere: set[int] = set()
 
 
 def pin_event_loop() -> None:
-    """Pins the running event loop to a core that no other event loop on this machine has.
+    """Pins the running event loop to a core that no other loop on this machine has claimed.
 
-    If there is none left, the kernel schedules the loop as usual. Threads that are started from the
-    loop inherit its core for some seconds, unless they call ``unpin_thread`` first.
+    If no core is free, the loop remains unpinned. Threads started from the loop inherit its
+    affinity for a few seconds, unless they call ``unpin_thread`` first.
     """
     if sys.platform != "linux":
         return
@@ -66,12 +65,12 @@ class Seat:
     def __init__(
         self,
         cores: Iterable[int],
-        waited: Callable[[], int] = run_queue_wait_ns,
+        read_wait_ns: Callable[[], int] = run_queue_wait_ns,
         name: str = "tondo-core",
         chance: Callable[[], float] = random.random,
     ) -> None:
         self._cores, self._name = frozenset(cores), name
-        self._waited = waited
+        self._waited = read_wait_ns
         self._chance = chance
         self._before = 0
         self._claim: socket.socket | None = None
@@ -99,7 +98,7 @@ class Seat:
                 return
 
     def _unpin_threads(self) -> None:
-        """Releases threads that libraries started from the loop, and which inherited its core."""
+        """Unpins library threads that inherited the event loop's CPU affinity."""
         current = threading.get_native_id()
         for thread in map(int, os.listdir("/proc/self/task")):
             with contextlib.suppress(OSError):  # the thread has ended

@@ -24,7 +24,7 @@ class ReplicaPlacement:
     mine: ReplicaGroup = SHARED
 
     def has(self, model: str, tier: int) -> bool:
-        """Whether this replica serves a model of that tier, or an arm of the model."""
+        """Whether this replica serves the given model or arm, based on its name and tier."""
         return self.mine == (model_of(model) if isinstance(self.mine, str) else self.of(tier))
 
     def of(self, tier: int) -> int:
@@ -66,10 +66,10 @@ NO_RESOURCES = ReplicaResources()
 
 @dataclass(frozen=True, slots=True)
 class DedicatedAppStatus:
-    """The state of a model's dedicated Serve application, and its running replica count.
+    """The state and running replica count of a model's dedicated Serve application.
 
-    ``is_asked`` says whether HAProxy sends the model's requests to them or to the shared ones, and
-    ``needs`` what they were started with.
+    ``is_asked`` is True if HAProxy routes the model's requests to the dedicated replicas rather
+    than the shared replicas. ``needs`` describes the resources that the replicas were started with.
     """
 
     state: str
@@ -94,14 +94,14 @@ def supports_dedicated_replicas(model: str) -> bool:
 
 
 def route_of(model: str) -> str:
-    """The route prefix of an application for one model, which HAProxy reads as two paths.
+    """Returns the route prefix for a model's dedicated application.
 
-    Ray copies it into HAProxy's configuration, after ``path_beg`` and before a slash. Ray's own
-    proxy, which HAProxy uses while no replica of an application is available, knows no path with
-    this prefix and sends the requests to the shared replicas.
+    Ray inserts the prefix into HAProxy's configuration between ``path_beg`` and a slash, where it
+    is parsed as two paths. While no dedicated replica is available, HAProxy falls back to Ray's
+    proxy, which does not match the prefix and routes requests to the shared replicas.
 
-    This relies on how Ray writes route prefixes into HAProxy's configuration. ``make test-ray``
-    tests that with its newest version.
+    This relies on how Ray generates HAProxy's configuration. ``make test-ray`` verifies it against
+    the latest Ray version.
     """
     if not supports_dedicated_replicas(model):
         raise ValueError(f"{model!r} is not valid in HAProxy's configuration")

@@ -1,1 +1,1 @@
-"""Measures availability at the front door: each node's HAProxy, which sees what clients see."""
+"""Measures client-visible availability at each node's HAProxy."""

@@ -14,10 +14,10 @@ _POLL_S = 0.05
 
 
 def await_new_reports(read: Callable[[], Sequence[Report]], timeout_s: float) -> bool:
-    """Waits until every running front door has reported the requests that ended before this call.
+    """Waits until every running proxy has reported the requests completed before this call.
 
-    That takes two reports, since the next one may have been put together already. Times from
-    different machines are not compared with ours. Returns False on timeout.
+    Waits for two reports per proxy, because the first may have been built before the call. Remote
+    timestamps are never compared with the local clock. Returns False on timeout.
     """
     deadline = time.monotonic() + timeout_s
     reports = read()

@@ -34,7 +34,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class Observer:
-    """Counts what HAProxy logs to ``log_fd``, and probes its port, until ``close``."""
+    """Counts the requests that HAProxy logs to ``log_fd`` and probes its port until closed."""
 
     def __init__(self, host: str, port: int, clock: Clock, deployed: Deployed) -> None:
         self._id = f"door-{token_hex(8)}"
@@ -91,7 +91,9 @@ class Observer:
             return
         self._counts.add(log)
         if len(log) > self._capacity * 3 // 4:  # the pages of a full pipe have unused ends
-            _log.warning("HAProxy may have dropped log lines; that time counts as downtime")
+            _log.warning(
+                "HAProxy may have dropped log lines; the affected period counts as downtime"
+            )
             self._is_up = False
 
     def _probe_loop(self) -> None:

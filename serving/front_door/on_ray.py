@@ -1,4 +1,4 @@
-"""Runs an observer beside each node's HAProxy, and passes its reports on through Ray.
+"""Runs an observer alongside each node's HAProxy and publishes its reports through Ray.
 
 Reports stay in Ray's key-value store, so they outlive both the observer and the control actor.
 """
@@ -70,7 +70,7 @@ class PublishingObserver:
             except Exception as error:  # while Ray's head is down; the next report has everything
                 if warned != str(error):
                     warned = str(error)
-                    _log.warning("could not publish the front door's counts: %s", error)
+                    _log.warning("could not publish the proxy's request counts: %s", error)
         _publish(self._observer.close())
 
 

@@ -30,7 +30,7 @@ _EXCLUDED, _UPLOADING = b"excluded", b"uploading"
 
 
 def latency_slos(state: DesiredState) -> Deployed:
-    """The models and chains of a desired state, with their latency SLOs."""
+    """Returns the latency SLO of each model and chain in a desired state."""
     names = dict.fromkeys((model.name for model in state.models), ServingPolicy("").late_us)
     return names | {policy.model: policy.late_us for policy in state.policies}
 
@@ -56,15 +56,18 @@ class RequestCounts:
     def add(self, log: bytes) -> None:
         """Parses complete log lines and updates the counts."""
         # Most lines are alike, so parsing each distinct one is much faster than parsing all.
-        for line, times in Counter(log.split(b"\n")).items():
+        for line, count in Counter(log.split(b"\n")).items():
             if match := _LINE.fullmatch(line):
                 status, state, waited_ms, note, path = match.groups()
-                self._count(int(status), state, int(waited_ms) * MILLISECOND, note, path, times)
+                self._count(int(status), state, int(waited_ms) * MILLISECOND, note, path, count)
 
     def totals(self) -> dict[str, tuple[int, int, int]]:
-        """Answered, failed and late requests by model. Replicas count the late ones."""
-        answered, failed = self._answered, self._failed
-        return {model: (answered[model], failed[model], 0) for model in {*answered, *failed}}
+        """Returns the successful, failed and late request counts by model.
+
+        The late count is always 0, because only replicas track late requests.
+        """
+        succeeded, failed = self._answered, self._failed
+        return {model: (succeeded[model], failed[model], 0) for model in {*succeeded, *failed}}
 
     def _count(
         self, status: int, state: bytes, wait_us: int, note: bytes, path: bytes, count: int

@@ -57,7 +57,7 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
     client_columns = _require_string_list(parameters["columns"], "columns")
     if sorted(client_columns) != sorted(columns):
         what = f"the input has the columns {', '.join(client_columns)}"
-        raise BadInput(f"{what}, but the model reads {', '.join(columns)}", _HINT)
+        raise BadInput(f"{what}, but the model expects {', '.join(columns)}", _HINT)
     indexes = {name: index for index, name in enumerate(client_columns)}
     return [indexes[name] for name in columns]
 
@@ -89,5 +89,5 @@ def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
     if not is_valid.all():
         raise BadInput(
             f"{values[~is_valid][0]:g} is not a valid category code for column {name!r}",
-            f"Send an index into its categories (0 to {count - 1}), or NaN for any other value.",
+            f"Send an index into the category list (0 to {count - 1}), or NaN for any other value.",
         )

@@ -42,7 +42,7 @@ class InferRequest:
 
 
 def read_infer(body: bytes, json_size: bytes) -> InferRequest:
-    """Reads a body. ``json_size`` is the header Inference-Header-Content-Length.
+    """Parses an ``/infer`` body. ``json_size`` is the Inference-Header-Content-Length header.
 
     If the whole body is JSON, the header is ignored: ``tritonclient`` adds it to the caller's
     dictionary, which the caller may use again for the next request. Raises BadInput if the body is

@@ -35,7 +35,7 @@ def matrix_of(
     tensor = tensors.get(INPUT)
     if tensor is not None and len(tensors) == 1 and columns != (INPUT,):
         return _matrix_from_tensor(tensor, columns, codes)
-    hint = f"Send all {len(columns)} columns as one tensor {INPUT!r}, or one tensor for each."
+    hint = f"Send all {len(columns)} columns as one tensor {INPUT!r}, or one tensor per column."
     return _stack_columns(_select_tensors(tensors, columns, [INPUT, *columns], hint), codes)
 
 
@@ -49,7 +49,7 @@ def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> 
     rows = len(inputs[0].values)
     for tensor in inputs:
         if tensor.datatype != TEXT:
-            what = f"input {tensor.name!r} has numbers, not strings ({TEXT})"
+            what = f"input {tensor.name!r} must contain strings ({TEXT}), not numbers"
             raise BadInput(what, f"Send strings ({TEXT}).")
         _check_shape(tensor, rows)
     return np.hstack([texts[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
@@ -92,7 +92,7 @@ def _select_tensors(
 def _check_shape(tensor: Tensor, rows: int) -> None:
     if not rows or tensor.values.shape not in ((rows,), (rows, 1)):
         raise BadInput(
-            f"input {tensor.name!r} has the shape {list(tensor.values.shape)}",
+            f"input {tensor.name!r} has invalid shape {list(tensor.values.shape)}",
             f"Send the shape [{rows or 'rows'}] for all columns.",
         )
 
@@ -100,7 +100,7 @@ def _check_shape(tensor: Tensor, rows: int) -> None:
 def _check_lists(tensor: Tensor, rows: int) -> None:
     if not rows or tensor.values.ndim < 2 or len(tensor.values) != rows:
         raise BadInput(
-            f"input {tensor.name!r} has the shape {list(tensor.values.shape)}",
+            f"input {tensor.name!r} has invalid shape {list(tensor.values.shape)}",
             f"Send one list for each row, in the shape [{rows or 'rows'}, length].",
         )
 
@@ -111,11 +111,14 @@ def _matrix_from_tensor(
     values = tensor.values
     if values.ndim != 2 or values.shape[1] != len(columns) or not len(values):
         raise BadInput(
-            f"input {INPUT!r} has the shape {list(values.shape)}",
+            f"input {INPUT!r} has invalid shape {list(values.shape)}",
             f"Send the shape [rows, {len(columns)}], with columns in the order of the metadata.",
         )
     if tensor.datatype == TEXT:
-        raise BadInput(f"input {INPUT!r} has strings ({TEXT})", "Send one tensor for each column.")
+        raise BadInput(
+            f"input {INPUT!r} must contain numbers, not strings ({TEXT})",
+            "Send one tensor for each column.",
+        )
     return narrowed(to_model_layout(values, tensor.parameters, columns, codes))
 
 
@@ -133,7 +136,9 @@ def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
     if (tensor.datatype == TEXT) != is_text:
         numbers, texts = "numbers", f"strings ({TEXT})"
         actual, expected = (numbers, texts) if is_text else (texts, numbers)
-        raise BadInput(f"input {tensor.name!r} has {actual}, not {expected}", f"Send {expected}.")
+        raise BadInput(
+            f"input {tensor.name!r} must contain {expected}, not {actual}", f"Send {expected}."
+        )
     return tensor.values
 
 
@@ -240,8 +245,10 @@ def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
     return predictor.model(name, version)
 
 
-def check_models_ready(refused: frozenset[str]) -> None:
-    """Raises Unavailable if there are models that cannot be served."""
-    if refused:
-        names = ", ".join(sorted(refused))
-        raise Unavailable(f"not ready: {names}", "Run tondo why Deployment/… for the reason.")
+def check_models_ready(unavailable_models: frozenset[str]) -> None:
+    """Raises Unavailable if any model cannot be served."""
+    if unavailable_models:
+        names = ", ".join(sorted(unavailable_models))
+        raise Unavailable(
+            f"models not ready: {names}", "Run tondo why Deployment/… for the reason."
+        )

@@ -1,1 +1,1 @@
-"""The contents of requests: fields, tensors and tables, checked against a model's plan."""
+"""Parses request fields, tensors and tables, and validates them against a model's plan."""

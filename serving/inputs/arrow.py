@@ -30,7 +30,7 @@ def warm_up_arrow() -> None:
 
 
 def read_table(body: bytes) -> pa.Table:
-    """Reads a table from a body, and checks all of its offsets. Raises BadInput and TooLarge."""
+    """Parses and fully validates an Arrow stream. Raises BadInput or TooLarge."""
     try:
         refuse_compressed(body)
         with pa.ipc.open_stream(body) as stream:
@@ -42,7 +42,8 @@ def read_table(body: bytes) -> pa.Table:
         ) from None
     if table.num_rows > MAX_ROWS:
         raise TooLarge(
-            f"the request has {table.num_rows} rows", f"Send at most {MAX_ROWS} at a time."
+            f"the request is too large: {table.num_rows} rows",
+            f"Send at most {MAX_ROWS} at a time.",
         )
     if not table.num_rows:
         raise BadInput("the table has no rows", "Send at least one row.")
@@ -81,7 +82,9 @@ def tensors_of(table: pa.Table) -> dict[str, Tensor]:
             tensors[name] = Tensor(name, TEXT, text_array(_read_strings(name, column)))
             continue
         if dtype not in ("bool", "int", "float"):
-            raise BadInput(f"column {name!r} is of type {column.type}", "Send numbers or strings.")
+            raise BadInput(
+                f"column {name!r} has unsupported type {column.type}", "Send numbers or strings."
+            )
         is_plain = pa.types.is_floating(column.type) or pa.types.is_integer(column.type)
         # Casting takes ten times as long as everything else, so it is avoided.
         values = (column if is_plain else column.cast(pa.float64())).to_numpy()
@@ -130,11 +133,15 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
         ) from None
     dtype = from_arrow(column.type)
     if dtype != field.dtype and (dtype, field.dtype) != ("int", "float"):
-        raise BadInput(f"column {field.name!r} is of type {dtype}", f"Send {field.dtype}.")
+        raise BadInput(
+            f"column {field.name!r} has the wrong type: {dtype}", f"Send {field.dtype} values."
+        )
     if _shares_buffers(column.type):
         _check_string_size(field.name, column)
     elif any(_shares_buffers(column.type.field(n).type) for n in range(column.type.num_fields)):
-        raise BadInput(f"column {field.name!r} is of type {column.type}", "Send plain strings.")
+        raise BadInput(
+            f"column {field.name!r} has unsupported type {column.type}", "Send plain strings."
+        )
     try:
         column = column.cast(to_arrow(field.dtype))
     except pa.ArrowException as error:
@@ -146,7 +153,7 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
 
 
 def _shares_buffers(arrow: pa.DataType) -> bool:
-    """Whether several values can share the same bytes of a body."""
+    """Whether an Arrow type lets multiple values reference the same bytes."""
     return bool(pa.types.is_dictionary(arrow) or pa.types.is_string_view(arrow))
 
 
@@ -165,7 +172,9 @@ def _check_string_size(name: str, column: pa.ChunkedArray) -> None:
     )
     size = sum(sizes)
     if size > MAX_BODY:
-        raise TooLarge(f"the strings in column {name!r} take {size:,} bytes", "Send fewer rows.")
+        raise TooLarge(
+            f"the strings in column {name!r} are too large: {size:,} bytes", "Send fewer rows."
+        )
 
 
 def _decoded_dictionary_size(chunk: pa.DictionaryArray) -> int:
@@ -174,7 +183,7 @@ def _decoded_dictionary_size(chunk: pa.DictionaryArray) -> int:
 
 
 def _size_of_views(chunk: pa.Array) -> int:
-    """Adds up the string lengths, which are the first 4 of the 16 bytes of each view."""
+    """Sums a string view array's lengths, stored in the first 4 bytes of each 16-byte view."""
     non_null = chunk.drop_null()
     views = np.frombuffer(non_null.buffers()[1], "<i4").reshape(-1, 4)
     return int(views[non_null.offset : non_null.offset + len(non_null), 0].sum(dtype=np.int64))
@@ -188,10 +197,10 @@ _COMPRESSION = 3
 
 
 def refuse_compressed(body: bytes) -> None:
-    """Raises BadInput if a stream has compressed batches, and Arrow's errors if it is invalid.
+    """Raises BadInput if a stream contains compressed batches, or an Arrow error if invalid.
 
-    A small body could expand beyond the memory, because Arrow decompresses while it reads, without
-    a limit. The headers are therefore checked first.
+    Arrow decompresses without a size limit, so a small body could exhaust memory. The message
+    headers are therefore checked before reading.
     """
     for message in pa.ipc.MessageReader.open_stream(body):
         if _is_compressed(message.metadata.to_pybytes()):
@@ -199,7 +208,7 @@ def refuse_compressed(body: bytes) -> None:
 
 
 def _is_compressed(header: bytes) -> bool:
-    """Reads the compression from a flatbuffer of Arrow's ``Message.fbs``, which Arrow verified."""
+    """Whether a verified Arrow message header (``Message.fbs``) specifies compression."""
     message = _FlatbufferTable(header, 0)
     kind = header[message.member(_HEADER_TYPE)]
     if kind not in (_DICTIONARY, _BATCH):

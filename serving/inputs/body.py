@@ -36,19 +36,19 @@ class Request(NamedTuple):
     at: int | None
 
 
-def parse_json(body: bytes, shape: str = _FORMAT_HINT) -> object:
-    """Parses a JSON body. Raises BadInput with the position of the error, and ``shape`` as hint."""
+def parse_json(body: bytes, format_hint: str = _FORMAT_HINT) -> object:
+    """Parses a JSON body. Raises BadInput with the error position and ``format_hint``."""
     try:
         return json_text.parse_json(body)
     except JSONDecodeError as error:
-        hint = "The body is empty. Send a JSON object." if not body.strip() else shape
+        hint = "The body is empty. Send a JSON object." if not body.strip() else format_hint
         raise BadInput(f"the body is not JSON: {error}", hint) from None
 
 
 def too_large(size: int) -> TooLarge:
-    """The error for a body with more than ``MAX_BODY`` bytes."""
+    """Returns the error for a request body that exceeds ``MAX_BODY`` bytes."""
     return TooLarge(
-        f"the body has {size:,} bytes, more than {MAX_BODY:,}", "Send fewer rows at a time."
+        f"the body is {size:,} bytes, but the limit is {MAX_BODY:,}", "Send fewer rows at a time."
     )
 
 
@@ -73,7 +73,9 @@ def _parse_rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
         raise BadInput('"rows" must be a non-empty list', _FORMAT_HINT)
     if len(rows) > MAX_ROWS:
-        raise TooLarge(f"the request has {len(rows)} rows", f"Send at most {MAX_ROWS} at a time.")
+        raise TooLarge(
+            f"the request is too large: {len(rows)} rows", f"Send at most {MAX_ROWS} at a time."
+        )
     if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW_KEYS}:
         entities, request = zip(*map(itemgetter(*_ROW_KEYS), rows), strict=True)
         if {*map(type, entities), *map(type, request)} == {dict}:

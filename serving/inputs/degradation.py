@@ -22,8 +22,8 @@ _LEVEL = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
 class Degradation:
     """A prediction's degradation level, and the problem with each affected feature.
 
-    At level 4, ``fallback`` is what answered instead of the model, and ``reason`` says why.
-    ``snapshot`` is the time (UTC µs) of the oldest snapshot that was used.
+    At level 4, ``fallback`` identifies the fallback that served the request, and ``reason`` is why
+    the model failed. ``snapshot`` is the timestamp (UTC µs) of the oldest snapshot used.
     """
 
     level: int = 0

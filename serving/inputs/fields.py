@@ -31,7 +31,7 @@ _EXAMPLES = {
     "float": "a number such as 12.5, without quotes",
     "str": 'a string such as "AA"',
     "bool": "true or false",
-    "time": 'a time with its offset such as "2013-11-02T17:05:00Z"',
+    "time": 'a timestamp with a UTC offset, such as "2013-11-02T17:05:00Z"',
     "list<float>": "a list of numbers such as [12.5, 3]",
     "list<int>": "a list of integers such as [12, 3]",
 }
@@ -118,23 +118,25 @@ _MAX_CANDIDATES = 200
 """The maximum number of names searched for suggestions. Each takes 60 µs on the loop."""
 
 
-def suggest_names(name: str, known: Sequence[str]) -> str:
+def suggest_names(name: str, valid_names: Sequence[str]) -> str:
     """Returns a hint that suggests similar names, or lists valid names if none are close."""
-    if len(known) > _MAX_CANDIDATES:
-        return f"Check the spelling. There are too many valid names to list ({len(known):,})."
-    matches = get_close_matches(name, known, n=3, cutoff=0.5)
+    if len(valid_names) > _MAX_CANDIDATES:
+        return f"Check the spelling. There are too many valid names to list ({len(valid_names):,})."
+    matches = get_close_matches(name, valid_names, n=3, cutoff=0.5)
     if matches:
         return "Did you mean " + " or ".join(matches) + "?"
-    if not known:
+    if not valid_names:
         return "There are none yet."
-    return "Known names: " + ", ".join(sorted(known)[:12]) + "."
+    return "Known names: " + ", ".join(sorted(valid_names)[:12]) + "."
 
 
 def _parse_datetime(text: object, what: str) -> datetime:
     try:
         return datetime.fromisoformat(text)  # type: ignore[arg-type]
     except (TypeError, ValueError):
-        raise BadInput(f"{what} {text!r} is not a time", f"Send {_EXAMPLES['time']}.") from None
+        raise BadInput(
+            f"{what} {text!r} is not a timestamp", f"Send {_EXAMPLES['time']}."
+        ) from None
 
 
 def _type_rule(dtype: str) -> tuple[tuple[type, ...], Convert | None]:
@@ -157,7 +159,7 @@ def _map_converter(item: str) -> Convert:
 
 def _convert_item(check: Field, value: object) -> object:
     if type(value) not in check.kinds:
-        raise BadInput(f"one {check.name} is {_json_name(value)}")
+        raise BadInput(f"invalid {check.name}: got {_json_name(value)}")
     return check.convert(value) if check.convert is not None and value is not None else value
 
 

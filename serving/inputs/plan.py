@@ -77,14 +77,14 @@ class RequestShape:
         for name, value in read_fields(repeated, values, "request field").items():
             if value != keys[name]:
                 raise BadInput(
-                    f"{name!r} has one value as an entity key and another as a request field",
+                    f"{name!r} has conflicting values as an entity key and as a request field",
                     'Send it only once, in "entities".',
                 )
         return {name: value for name, value in request.items() if name not in values}
 
 
 def request_shape(plan: ServicePlan) -> RequestShape:
-    """Compiles the request side of a service plan."""
+    """Compiles a service plan's request schema."""
     keys = plan.key_columns
     fields = {name: t for name, t in plan.request_columns.items() if name not in keys}
     return RequestShape(
@@ -118,7 +118,7 @@ def format_rfc3339(timestamp: int) -> str:
 _UNKNOWN = (None, None)
 
 
-def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedProvenance]:
+def provenance(plan: RequestShape, served: Served, query_time: int) -> dict[str, ServedProvenance]:
     """Returns each feature's value and state, and where and when it was read.
 
     ``tier`` is the cache or store that served the value. ``age_s`` is the number of seconds since
@@ -135,7 +135,7 @@ def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedPr
             "value": values[name],
             "state": state,
             "substitute": substitute,
-            "at": format_rfc3339(q),
+            "at": format_rfc3339(query_time),
             "position": positions.get(role),
             "tier": tiers.get(role, _UNKNOWN)[0],
             "age_s": tiers.get(role, _UNKNOWN)[1],

@@ -62,17 +62,17 @@ class RawBytes:
         return piece
 
     def end(self) -> None:
-        """Raises BadInput if there are bytes left."""
+        """Raises BadInput if any bytes remain unread."""
         remaining = len(self._content) - self._at
         if remaining:
             raise BadInput(
-                f"{remaining:,} bytes after the last tensor belong to no input",
+                f"{remaining:,} unexpected bytes after the last tensor",
                 "Set binary_data_size for each binary input.",
             )
 
 
 def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
-    """Reads one member of ``inputs``. Raises BadInput with the reason if it is invalid."""
+    """Parses one tensor from a request's ``inputs``. Raises BadInput if it is invalid."""
     if not isinstance(tensor, dict) or not isinstance(tensor.get("name"), str):
         raise BadInput(
             "each input must be an object with a name", 'Send {"name": …, "datatype": …}.'
@@ -80,7 +80,7 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
     name, datatype = tensor["name"], tensor.get("datatype")
     if not isinstance(datatype, str) or (datatype not in DATATYPES and datatype != TEXT):
         raise BadInput(
-            f"input {name!r} has the unknown datatype {datatype!r}",
+            f"input {name!r} has unknown datatype {datatype!r}",
             suggest_names(str(datatype), [*DATATYPES, TEXT]),
         )
     shape = _parse_shape(name, tensor.get("shape"))
@@ -115,7 +115,7 @@ def raw_bytes(tensor: Tensor) -> bytes:
 
 def _unpack_strings(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
     if type(size) is not int or size < 0:
-        raise BadInput(f"input {name!r} has the invalid binary_data_size {size!r}")
+        raise BadInput(f"input {name!r} has invalid binary_data_size {size!r}")
     content, offset = raw.take(size, name), 0
     strings: list[bytes] = []
     while offset + _LENGTH.size <= size and len(strings) < rows:
@@ -124,7 +124,7 @@ def _unpack_strings(name: str, rows: int, size: object, raw: RawBytes) -> list[b
         strings.append(bytes(content[start:offset]))
     if offset != size:
         raise BadInput(
-            f"input {name!r}: these {size:,} bytes are not {rows:,} length-prefixed strings",
+            f"input {name!r}: cannot parse {size:,} bytes as {rows:,} length-prefixed strings",
             "Prefix each string with its length as a 4-byte little-endian integer.",
         )
     return strings
@@ -134,7 +134,7 @@ def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np
     """Converts data with one string per row to an object array."""
     if math.prod(shape) != shape[0]:
         raise BadInput(
-            f"input {name!r} has strings ({TEXT}) of the shape {[*shape]}",
+            f"input {name!r} has invalid shape {[*shape]} for strings ({TEXT})",
             "Send one tensor of the shape [rows] for each string column.",
         )
     rows = data if isinstance(data, list) else [data]
@@ -143,11 +143,12 @@ def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np
         texts = [row.decode() if isinstance(row, bytes) else row for row in rows]
     except UnicodeDecodeError:
         raise BadInput(
-            f"input {name!r} has strings that are not UTF-8", "Send other bytes as base64 text."
+            f"input {name!r} has strings that are not UTF-8", "Encode binary data as base64."
         ) from None
     if len(texts) != shape[0] or not set(map(type, texts)) <= {str, type(None)}:
         raise BadInput(
-            f"input {name!r} does not have {shape[0]:,} strings", "Send one string or null per row."
+            f"input {name!r} must contain exactly {shape[0]:,} strings",
+            "Send one string or null per row.",
         )
     return text_array(texts).reshape(shape)
 
@@ -156,11 +157,13 @@ def _parse_shape(name: str, shape: Any) -> tuple[int, ...]:
     is_shape = isinstance(shape, list) and 0 < len(shape) <= _MAX_RANK
     if not is_shape or not all(type(size) is int and size > 0 for size in shape):
         raise BadInput(
-            f"input {name!r} has the invalid shape {shape!r}",
+            f"input {name!r} has invalid shape {shape!r}",
             "Send positive dimensions, such as [3, 5].",
         )
     if shape[0] > MAX_ROWS:
-        raise TooLarge(f"the input has {shape[0]} rows", f"Send at most {MAX_ROWS} at a time.")
+        raise TooLarge(
+            f"the input is too large: {shape[0]} rows", f"Send at most {MAX_ROWS} at a time."
+        )
     return tuple(shape)
 
 
@@ -177,7 +180,7 @@ def _from_bytes(
 
 
 def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -> NDArray[Any]:
-    """Converts nested or flat data in row-major order. Null becomes NaN if the datatype has it."""
+    """Converts nested or flat row-major data to an array. Null becomes NaN for float types."""
     if not isinstance(data, list):
         raise BadInput(f"input {name!r}: data must be a list")
     _refuse_strings(name, data)
@@ -187,7 +190,7 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
             values = np.array(data, np.float64)  # there are nulls
     except (ValueError, TypeError, OverflowError):
         raise BadInput(
-            f"input {name!r}: the rows of data differ in length or have values that are not numbers"
+            f"input {name!r}: data must contain only numbers, in rows of equal length"
         ) from None
     if values.dtype.kind == "f" and DATATYPES[datatype].kind in "iu":
         # NumPy converts integers to floats if some are below 2**63 and others are not.
@@ -211,11 +214,11 @@ def _refuse_strings(name: str, data: list[Any]) -> None:
             sum(row)
     except (TypeError, OverflowError):
         if not _collect_types(data, _MAX_RANK) <= _NUMBERS:
-            raise BadInput(f"input {name!r}: data has values that are not numbers") from None
+            raise BadInput(f"input {name!r}: data must contain only numbers") from None
 
 
 def _collect_types(data: list[Any], depth: int) -> set[type]:
-    """The types of all values, also in nested lists up to ``depth``."""
+    """Returns the set of value types, recursing into nested lists up to ``depth``."""
     kinds = set(map(type, data))
     if depth > 1 and list in kinds:
         inner = (_collect_types(part, depth - 1) for part in data if type(part) is list)
@@ -232,7 +235,7 @@ def _cast(name: str, datatype: str, values: NDArray[Any]) -> NDArray[Any]:
     dtype = DATATYPES[datatype]
     if values.size and not _fits(values, dtype):
         raise BadInput(
-            f"input {name!r}: data has values outside {datatype}",
+            f"input {name!r}: data contains values that do not fit in {datatype}",
             "Use a datatype that can represent all values.",
         )
     with np.errstate(over="ignore"):

@@ -1,1 +1,1 @@
-"""The models of a replica: desired state, memory, circuit breakers and fallbacks."""
+"""Manages a replica's models: desired state, caching, circuit breakers and fallbacks."""

@@ -1,8 +1,8 @@
 """A memory-bounded model cache that favors frequently used, slow-loading models.
 
-The value of a model is *uses × load time ÷ bytes*, plus the value of the last evicted model
-(GreedyDual-Size-Frequency). Models that are no longer used therefore lose value without a clock,
-and a job that uses thousands of models once evicts mainly its own.
+Eviction follows GreedyDual-Size-Frequency: a model's value is *uses × load time ÷ bytes*, plus the
+value of the last evicted model. Idle models therefore age out without a timer, and a one-off scan
+of thousands of models mostly evicts models from the same scan.
 """
 
 from __future__ import annotations
@@ -79,10 +79,9 @@ class _Failure:
 class ModelCache:
     """A cache of loaded models with a memory budget.
 
-    The cache has its own threads for loading. A model that is evicted while in use stays in memory,
-    and counts, until that use ends. Loaded models and those being loaded together never exceed
-    ``budget``. ``released`` is called after much memory has been freed. ``timer`` (ns) measures how
-    long a load takes.
+    Models load on dedicated threads. A model evicted while in use counts against the budget until
+    it is released. Loaded and loading models together never exceed ``budget``. The ``released``
+    callback runs after a large amount of memory is freed. ``timer`` (ns) measures load times.
     """
 
     def __init__(
@@ -157,7 +156,7 @@ class ModelCache:
         return await asyncio.shield(asyncio.wrap_future(self.load(desired)))
 
     def failure(self, key: str) -> BaseException | None:
-        """The error of the last attempt to load a model, if it failed."""
+        """Returns the error from a model's last load attempt, or None if it did not fail."""
         failed = self._failed.get(key)
         return None if failed is None else failed.error
 
@@ -231,8 +230,8 @@ class ModelCache:
             if pinned + size > self._budget or not self._make_room(size):
                 self._refusals += 1
                 raise Overloaded(
-                    f"no room for a model of {size:,} bytes: {self._resident:,} of "
-                    f"{self._budget:,} are taken by models that are pinned or in use",
+                    f"not enough memory for a model of {size:,} bytes: {self._resident:,} of "
+                    f"{self._budget:,} bytes are held by models that are pinned or in use",
                     "Increase serving.model_bytes, the memory for models in each replica.",
                 )
             self._resident += size
@@ -249,14 +248,14 @@ class ModelCache:
             lambda: self._resident + size <= self._budget
         )
 
-    def _evict_until(self, enough: Callable[[], bool]) -> bool:
-        while not enough():
+    def _evict_until(self, has_room: Callable[[], bool]) -> bool:
+        while not has_room():
             if not self._evict():
                 return False
         return True
 
     def _evict(self) -> bool:
-        """Evicts the model with the lowest value. Returns False if there is none."""
+        """Evicts the lowest-value model. Returns False if no model can be evicted."""
         pinned: list[tuple[float, int, _Entry]] = []
         victim = self._pop_victim(pinned)
         for item in pinned:
@@ -354,7 +353,7 @@ async def load_within_deadline(
             return await models.loaded(desired)
     except TimeoutError:
         raise DeadlinePassed(
-            f"model {desired.name!r} was not loaded before the deadline of the request",
+            f"model {desired.name!r} was not loaded before the request deadline",
             "The model is still loading. Try again shortly.",
         ) from None
     except Overloaded as error:

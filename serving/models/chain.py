@@ -103,7 +103,7 @@ class ChainRun:
         self._reject_unknown_fields()
 
     def rows_for(self, part: Part) -> tuple[list[int], Request]:
-        """Returns the indexes of the rows that a part applies to, and its request."""
+        """Returns the row indexes that a part applies to, and the request to send to it."""
         indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
         keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
         for index, (row, answers) in enumerate(zip(self.request.rows, self.answers, strict=True)):
@@ -169,7 +169,8 @@ class ChainRun:
     def _combine_outputs(self, answers: Mapping[str, Any]) -> Any:
         if not answers:
             raise BadInput(
-                "a row matches no part of the chain", "Add a part without conditions to the chain."
+                "a row does not match the conditions of any part of the chain",
+                "Add a part without conditions to the chain.",
             )
         weights = {name: w for name, w in self.chain.weights.items() if name in answers}
         if not weights:

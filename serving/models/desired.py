@@ -52,9 +52,10 @@ class DesiredModel:
 class DesiredState:
     """Everything that a replica should serve. A newer state has a higher ``generation``.
 
-    ``services`` has the plans of feature services that are served without a model, as data. A model
-    without a policy has the default one. The arms of ``splits`` are models of their own.
-    ``projects`` has the project of each ``models/NAME``, ``features/NAME`` and ``sources/NAME``.
+    ``services`` contains the serialized plans of feature services that are served without a model.
+    Models without a policy use the default policy. Each arm in ``splits`` is listed as a separate
+    model. ``projects`` maps each ``models/NAME``, ``features/NAME`` and ``sources/NAME`` to its
+    project.
     """
 
     models: tuple[DesiredModel, ...] = ()
@@ -66,7 +67,7 @@ class DesiredState:
 
     @property
     def has_important_model(self) -> bool:
-        """Whether a model is of tier 1 or 2, and must survive the loss of a replica."""
+        """Whether any model is in tier 1 or 2, and so must survive the loss of a replica."""
         return any(model.tier <= 2 for model in self.models)
 
     def data(self) -> dict[str, Any]:
@@ -108,7 +109,7 @@ def save_state(path: Path, state: DesiredState) -> None:
 
 
 def load_state(path: Path) -> DesiredState | None:
-    """Reads the state, or returns None if there is no file. Raises DamagedData if it is damaged."""
+    """Loads the saved state, or returns None if missing. Raises DamagedData if corrupt."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
@@ -121,7 +122,7 @@ def load_state(path: Path) -> DesiredState | None:
         pass
     raise DamagedData(
         f"{path} is damaged",
-        "Delete it. The next state from the control loop replaces it.",
+        "Delete the file. It is recreated on the control loop's next update.",
     )
 
 

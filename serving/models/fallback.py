@@ -78,9 +78,9 @@ def _try_fallback_model(
     try:
         model = find(policy.fallback)
         rows = model.plan.rows(restrict_request(request, model.plan))
-        q = model.plan.time(request, now)
+        query_time = model.plan.time(request, now)
         current_deadline().check()
-        scored = score(policy.fallback, model.check, model.score, rows, q)
+        result = score(policy.fallback, model.check, model.score, rows, query_time)
     except NO_FALLBACK_ERRORS:
         raise
     except Unavailable:
@@ -88,10 +88,12 @@ def _try_fallback_model(
     except Exception as error:
         _log.error("fallback failed", exc_info=error, extra={"model": policy.fallback})
         return None
-    if has_no_features(scored.served):
+    if has_no_features(result.served):
         return None
-    degradation = replace(scored.degradation, level=4, fallback=policy.fallback, reason=reason)
-    return FallbackAnswer(model.version, scored._replace(degradation=degradation), model, rows, q)
+    degradation = replace(result.degradation, level=4, fallback=policy.fallback, reason=reason)
+    return FallbackAnswer(
+        model.version, result._replace(degradation=degradation), model, rows, query_time
+    )
 
 
 def _constant_prediction(

@@ -93,13 +93,17 @@ def _no_op_watch(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> No
 
 @dataclass(frozen=True, slots=True, weakref_slot=True, eq=False)
 class LoadedModel:
-    """A model version in memory, with everything precompiled for requests.
+    """A model version in memory, precompiled for serving.
 
-    ``columns`` names the matrix columns in order, and ``codes`` has the category codes of each
-    column. ``texts`` has a tokenizer for each text column. ``watch`` receives the model's inputs
-    and scores. ``kinds`` has the column kinds of a custom-code model, which runs in another process
-    and must be called from a thread. ``trouble`` returns a warning about a model that still serves,
-    or "". ``check`` distinguishes a broken model from bad requests.
+    Attributes:
+        columns: The matrix column names, in order.
+        codes: The category codes of each column.
+        texts: The tokenizer for each text column.
+        watch: A callback that receives the model's inputs and scores.
+        kinds: The column kinds of a custom-code model, which runs in another process and must be
+            called from a thread.
+        trouble: Returns a warning about a model that is still serving, or "".
+        check: Distinguishes a broken model from bad requests.
     """
 
     version: Version

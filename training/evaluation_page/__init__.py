@@ -20,7 +20,7 @@ __all__ = ["Costs", "measured", "page_numbers", "write_numbers", "write_page"]
 
 
 def write_numbers(path: Path, numbers: PageNumbers) -> Path:
-    """Writes an evaluation page's data as JSON."""
+    """Writes an evaluation page's data to a JSON file."""
     path.write_bytes(orjson.dumps(numbers, option=orjson.OPT_SERIALIZE_NUMPY))
     return path
 

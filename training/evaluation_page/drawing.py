@@ -14,8 +14,8 @@ _METRICS = {
             "0.5 is chance, 1 is perfect"),
     "logloss": ("Log loss", "the mean negative log-likelihood of the outcomes; 0 is perfect"),
     "brier": ("Brier score", "the mean squared error of the probabilities; 0 is perfect"),
-    "calibration_error": ("Calibration error", "how far predicted probabilities are from what "
-                          "happened, on average; 0 is perfect"),
+    "calibration_error": ("Calibration error", "the average gap between predicted probabilities "
+                          "and observed rates; 0 is perfect"),
     "rmse": ("RMSE", "the typical error, in the unit of the prediction; large errors count more"),
     "mae": ("Mean absolute error", "the average error, in the unit of the prediction"),
     "accuracy": ("Accuracy", "the fraction of rows whose predicted class is correct"),
@@ -63,7 +63,10 @@ def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
 
 def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
     _, positive, negative = points[-1]
-    roc = [(alarms / negative, hits / positive) for _, hits, alarms in points]
+    roc = [
+        (false_positives / negative, true_positives / positive)
+        for _, true_positives, false_positives in points
+    ]
     yield Chart(
         "ROC curve",
         Axis("false positive rate", is_share=True),
@@ -72,14 +75,17 @@ def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
         "The closer the curve is to the upper left corner, the better the model separates "
         "positive from negative rows.",
     )
-    curve = [(hits / positive, hits / (hits + alarms)) for _, hits, alarms in points[1:]]
+    curve = [
+        (true_positives / positive, true_positives / (true_positives + false_positives))
+        for _, true_positives, false_positives in points[1:]
+    ]
     rate = positive / (positive + negative)
     yield Chart(
         "Precision and recall",
         Axis("recall", is_share=True),
         Axis("precision", is_share=True),
         [Series("chance", [(0, rate), (1, rate)], "reference"), Series("this model", curve)],
-        "Catching more positive rows means accepting more false alarms.",
+        "Higher recall comes at the cost of more false positives.",
     )
 
 
@@ -91,7 +97,7 @@ def _calibration_chart(bins: list[list[float]]) -> Chart:
         Axis("predicted probability", 0.0, axis.high, is_share=True),
         Axis("observed rate", 0.0, axis.high, is_share=True),
         [
-            Series("exactly as predicted", [(0, 0), (axis.high, axis.high)], "reference"),
+            Series("perfect calibration", [(0, 0), (axis.high, axis.high)], "reference"),
             Series("deciles", points, dots=True),
         ],
         "The model underestimates the rate above the dashed line and overestimates it below.",
@@ -108,7 +114,7 @@ def _error_charts(errors: TargetErrors) -> Iterator[Chart]:
         Axis("predicted", axis.low, axis.high),
         Axis("actual", axis.low, axis.high),
         [
-            Series("exactly as predicted", diagonal, "reference"),
+            Series("perfect prediction", diagonal, "reference"),
             Series("decile means", points, dots=True),
         ],
         "Predictions are too low above the dashed line and too high below it.",
@@ -120,7 +126,7 @@ def _error_charts(errors: TargetErrors) -> Iterator[Chart]:
         f"Errors{suffix}",
         Axis("predicted minus actual", edges[0], edges[-1]),
         Axis("rows", 0.0, max(counts) * 1.05),
-        [Series("test rows, without the most extreme 2%", bars, bars=True)],
+        [Series("test rows, excluding the most extreme 2%", bars, bars=True)],
         "Bars right of zero are predictions that were too high.",
         [Mark(0.0)],
     )
@@ -133,7 +139,7 @@ def _coverage_chart(levels: list[list[float]]) -> Chart:
         Axis("actual fraction", is_share=True),
         [
             Series("perfect coverage", [(0, 0), (1, 1)], "reference"),
-            Series("quantiles", [(level, share) for level, share in levels], dots=True),
+            Series("quantiles", [(level, coverage) for level, coverage in levels], dots=True),
         ],
         "The 90% quantile is accurate if 90% of the actual values are below it.",
     )

@@ -84,7 +84,7 @@ def page_numbers(
 
 
 def _sample_split(split: Split) -> Split:
-    """Samples enough rows to estimate a margin of error. Ranking splits are not sampled."""
+    """Samples enough rows to estimate a margin of error. Ranking splits are used in full."""
     step = len(split.label) // _SAMPLE_ROWS
     if step < 2 or split.group is not None:
         return split

@@ -74,8 +74,8 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
         if warning := describe_leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
             yield (
-                f"{warning}. Is it known before the outcome is? If not, the model will be far "
-                "worse in production than here."
+                f"{warning}. Check that this feature is available at prediction time. "
+                "If it is not, the model will perform much worse in production."
             )
 
 
@@ -96,8 +96,8 @@ def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     train, test = (_time_range(split, model.spine.time) for split in (dataset.train, dataset.test))
     if train is not None and test is not None and train[1] >= test[0]:
         yield (
-            "The times of training and test rows overlap. The model will perform worse on "
-            "future data than it does here."
+            "The training and test rows overlap in time, so these metrics overstate the model's "
+            "performance on future data."
         )
 
 

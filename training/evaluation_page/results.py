@@ -9,7 +9,7 @@ from tondo.training.results import ModelAnswer
 
 
 class ConfusionMatrix(TypedDict):
-    """Counts of test rows, with a row per actual class and a column per predicted class."""
+    """A confusion matrix for the test set: rows are actual classes, columns are predicted."""
 
     names: list[str]
     rows: list[list[int]]

@@ -25,7 +25,7 @@ class Costs:
 
 
 def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
-    """Returns thresholds in descending order, each with its hit and false alarm counts.
+    """Returns thresholds in descending order, with their true and false positive counts.
 
     The first threshold is None, which flags no rows. Points are denser where few rows are flagged,
     because the cost is often lowest there.
@@ -68,16 +68,18 @@ def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str
 def _threshold_metrics(
     point: Sequence[float], totals: Sequence[float], costs: Costs
 ) -> dict[str, Any]:
-    threshold, hits, alarms = point
+    threshold, true_positives, false_positives = point
     _, positive, negative = totals
     rows = positive + negative
-    false_negatives = positive - hits
+    false_negatives = positive - true_positives
     return {
         "threshold": threshold,
-        "flagged": (hits + alarms) / rows,
-        "precision": hits / (hits + alarms) if hits + alarms else None,
-        "recall": hits / positive if positive else None,
-        "false_alarms": alarms / rows,
+        "flagged": (true_positives + false_positives) / rows,
+        "precision": true_positives / (true_positives + false_positives)
+        if true_positives + false_positives
+        else None,
+        "recall": true_positives / positive if positive else None,
+        "false_alarms": false_positives / rows,
         "misses": false_negatives / rows,
-        "cost": (alarms * costs.false_alarm + false_negatives * costs.miss) / rows,
+        "cost": (false_positives * costs.false_alarm + false_negatives * costs.miss) / rows,
     }

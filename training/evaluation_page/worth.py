@@ -107,7 +107,7 @@ def _sample_size(runtime: Runtime, matrix: Matrix, columns: int) -> int:
 def _tree_importances(
     package: Package, runtime: Runtime, matrix: Matrix, columns: Sequence[slice]
 ) -> tuple[Sequence[float | None], Sequence[float | None], Sequence[str]]:
-    """Returns gains, SHAP values and directions, which are only fast enough for tree models."""
+    """Returns gains, SHAP values and effect directions. Only tree models are supported."""
     tree_gains = gains(package, matrix.shape[1])
     if tree_gains is None:
         return [None] * len(columns), [None] * len(columns), [""] * len(columns)

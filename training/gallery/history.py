@@ -25,7 +25,7 @@ def aliases_of(moves: Iterable[AliasMove]) -> dict[str, int]:
 def reasons_to_keep(
     versions: Sequence[ModelVersion],
     moves: Iterable[AliasMove],
-    needed: Mapping[int, str],
+    extra_reasons: Mapping[int, str],
     *,
     keep: int,
     before: int,
@@ -33,7 +33,7 @@ def reasons_to_keep(
     """Returns a family's old versions, each with a reason to retain it, or "" if prunable.
 
     The newest ``keep`` versions, and versions created since ``before`` (UTC µs), are not considered
-    old. ``needed`` maps version numbers to additional reasons.
+    old. ``extra_reasons`` maps version numbers to additional reasons.
     """
     surplus = versions[: max(0, len(versions) - keep)]
     old = [version for version in surplus if version.created_at < before]
@@ -44,7 +44,11 @@ def reasons_to_keep(
     rollback_targets = {
         number: f"{alias} before" for alias, number in last.items() if number is not None
     }
-    reasons = {**rollback_targets, **{number: alias for alias, number in current.items()}, **needed}
+    reasons = {
+        **rollback_targets,
+        **{number: alias for alias, number in current.items()},
+        **extra_reasons,
+    }
     numbers = {version.version for version in old}
     retained = [v for v in versions if v.version not in numbers or v.version in reasons]
     parents = {number: f"parent of {v.name}" for v in retained for number in v.lineage.parents}

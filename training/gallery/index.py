@@ -81,7 +81,7 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
 def _choose_source(
     db: Connection, search: Search, is_creation_order: bool, params: Parameters
 ) -> tuple[str, list[str]]:
-    """Returns the most selective SQL source ``s`` that contains all matches, and its filters."""
+    """Picks the most selective table or subquery (aliased ``s``) and its SQL filters."""
     sizes = [
         (_count_matches(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)
     ]
@@ -129,19 +129,22 @@ def _condition_sql(condition: Condition, search: Search, params: Parameters) -> 
     return f"{exists_sql} AND NOT {equal}"
 
 
-def _comparison_sql(condition: Condition, params: Parameters, of: str = "") -> str:
-    """Returns the SQL comparison for a fact. Strings, starting with ``''``, sort after numbers."""
-    name, sign, value = (
+def _comparison_sql(condition: Condition, params: Parameters, prefix: str = "") -> str:
+    """Returns the SQL that compares an indexed attribute. Strings sort after all numbers."""
+    name, operator, value = (
         params.bind(condition.name),
         condition.sign,
         normalize_value(condition.value),
     )
-    if sign == "~":
+    if operator == "~":
         part = params.bind(str(condition.value).lower())
-        return f"{of}name = {name} AND typeof({of}value) = 'text' AND instr({of}value, {part}) > 0"
-    query = f"{of}name = {name} AND {of}value {sign} {_sortable(params.bind(value))}"
-    if sign in COMPARISONS:
-        query += f" AND {of}value {'>=' if isinstance(value, str) else '<'} likely('')"
+        return (
+            f"{prefix}name = {name} AND typeof({prefix}value) = 'text' "
+            f"AND instr({prefix}value, {part}) > 0"
+        )
+    query = f"{prefix}name = {name} AND {prefix}value {operator} {_sortable(params.bind(value))}"
+    if operator in COMPARISONS:
+        query += f" AND {prefix}value {'>=' if isinstance(value, str) else '<'} likely('')"
     return query
 
 

@@ -33,7 +33,7 @@ class WriterLock:
         self._file.close()
         return Conflict(
             f"{path.parent} is in use by {holder}",
-            "Wait until it exits. While the platform is up (tondo up), commands share a writer.",
+            "Wait for that process to exit. To run commands concurrently, first run tondo up.",
         )
 
     def release(self) -> None:

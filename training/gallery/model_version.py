@@ -139,13 +139,15 @@ def check_draft(draft: ModelVersion) -> None:
     """Raises BadInput for a draft that cannot be registered."""
     if draft.version:
         raise BadInput(
-            f"{draft.name} already has a number", "Leave version at 0; the registry sets it."
+            f"draft {draft.name} already has a version number",
+            "Leave version at 0; the registry sets it.",
         )
     if draft.labels or draft.pruned_at is not None:
         raise BadInput("a draft cannot have labels", "Label the version once it is registered.")
     if not _FAMILY.fullmatch(draft.family):
         raise BadInput(
-            f"{draft.family!r} is not a valid model family", "Use project.problem in lower case."
+            f"{draft.family!r} is not a valid model family",
+            "Use a lowercase name of the form project.problem.",
         )
     if not _DIGEST.fullmatch(draft.digest):
         raise BadInput(

@@ -119,7 +119,7 @@ def check_search(search: Search) -> None:
             )
     if search.sort in MULTI_VALUED:
         raise BadInput(
-            f"versions cannot be sorted by {search.sort}: it can have several values",
+            f"cannot sort versions by {search.sort}: the attribute can have several values",
             "Sort by a metric, a parameter or created.",
         )
 
@@ -129,7 +129,9 @@ def check_names(search: Search, indexed_names: Iterable[str]) -> None:
     names = {*indexed_names, *FIELDS}
     for name in (search.sort, *(condition.name for condition in search.conditions)):
         if name not in names:
-            raise BadInput(f"no version has {name!r}", did_you_mean(name, names, "names"))
+            raise BadInput(
+                f"unknown version attribute {name!r}", did_you_mean(name, names, "names")
+            )
 
 
 def invalid_cursor_error(search: Search) -> BadInput:

@@ -252,7 +252,7 @@ class SqlGallery(Gallery, Audit):
                 version = self.get(family, number)
                 if aliases := self._version_aliases(family, number):
                     raise Conflict(
-                        f"{version.name} cannot be pruned: it is {', '.join(aliases)}",
+                        f"cannot prune {version.name}: it is in use as {', '.join(aliases)}",
                         "Nothing was changed. Run the command again.",
                     )
                 if version.pruned_at is None:
@@ -445,7 +445,7 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
         if copy_store(source_db, db, "audit", _TABLES_TO_COPY):
             fill_index(db)
 
-    who = "the copy of a registry"
+    who = "a registry copy operation"
     with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
         target.writer(SCHEMA, who, copy).close()
 

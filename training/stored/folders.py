@@ -1,8 +1,8 @@
 """Stores named files and folders atomically in object storage.
 
-``NAME/<copy>`` has the files. ``NAME/<copy>.json`` is written last and marks them as complete.
-Every ``put`` creates a new copy and then removes the earlier ones, so that no process deletes an
-upload in progress.
+``NAME/<copy>`` contains the files. ``NAME/<copy>.json`` is written last and marks the upload as
+complete. Each ``put`` creates a new copy before removing older copies, so an upload in progress is
+never deleted.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class StoredFolders:
     def _latest(self, name: str) -> _StoredCopy:
         complete = [copy for copy in self._copies(name) if copy.is_complete]
         if not complete:
-            raise NotFound(f"{name} is not in the storage at {self._storage.root}")
+            raise NotFound(f"{name} not found in the storage at {self._storage.root}")
         return max(complete)
 
     def _copies(self, name: str = "") -> list[_StoredCopy]:
@@ -138,7 +138,7 @@ class StoredArtifacts(ArtifactStore):
 
     def put(self, source: Path) -> str:
         if not source.exists():
-            raise NotFound(f"cannot store {source}: it does not exist")
+            raise NotFound(f"cannot store {source}: the path does not exist")
         return self._folders.put(source)
 
     def path(self, digest: str) -> Path:

@@ -91,7 +91,7 @@ class NearCopies:
 
 
 def _pin(path: Path) -> bool:
-    """Locks a copy against eviction while it is recently used; returns False if it is missing.
+    """Locks a cached copy to prevent its eviction. Returns False if the copy is missing.
 
     The lock is released when the process exits, even after a crash.
     """
