@@ -71,7 +71,7 @@ class Request:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether an exchange was opened, so the recording layer will log this request."""
+        """Whether the recording layer will log this request, which requires an open exchange."""
         return self.origin is not None and self.origin.is_recorded
 
 
@@ -84,13 +84,13 @@ class GatewayApp:
     def __init__(
         self,
         gateway: Gateway,
-        doorkeeper: KeyAuthenticator,
+        authenticator: KeyAuthenticator,
         max_body_bytes: int,
         begin: Callable[[], None],
         close: Callable[[], Awaitable[None]],
     ) -> None:
         self._gateway = gateway
-        self._authenticator = doorkeeper
+        self._authenticator = authenticator
         self._max_body_bytes = max_body_bytes
         self._buffered_bytes = 0
         self._begin = begin
@@ -241,7 +241,7 @@ class GatewayApp:
             raise BadRequest("the connection closed before the request body was fully received")
         if size > self._max_body_bytes:
             raise TooLarge(
-                f"the request body has {size:,} bytes; the limit is {self._max_body_bytes:,}",
+                f"the request body is {size:,} bytes; the limit is {self._max_body_bytes:,}",
                 "Shorten the request, or send images by URL.",
             )
         if request.held < size:

@@ -18,7 +18,7 @@ from tondo.genai_gateway.errors import ConfigurationError, Forbidden, Unauthoriz
 
 SCOPES = frozenset({"chat", "embeddings", "models"})
 _LOCAL_HOST = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
-_HINT = "Send Authorization: Bearer KEY, or x-api-key: KEY. `tondo llm keys create` creates a key."
+_HINT = "Send Authorization: Bearer KEY or x-api-key: KEY. Get a key with `tondo llm keys create`."
 
 _log = logging.getLogger("tondo.llm")
 
@@ -60,7 +60,7 @@ class Caller:
         """Raises Forbidden if the key lacks a scope."""
         if scope not in self.scopes:
             raise Forbidden(
-                f"the key {self.key} lacks the scope {scope}",
+                f"API key {self.key} is missing the required scope {scope}",
                 f"Use a key with this scope. Current scopes: {', '.join(sorted(self.scopes))}.",
             )
 
@@ -143,7 +143,7 @@ def parse_key_entry(entry: dict[str, Any]) -> tuple[str, Caller]:
     unknown = caller.scopes - SCOPES
     if unknown:
         raise ConfigurationError(
-            f"the key {caller.key} has unknown scopes: {', '.join(sorted(unknown))}",
+            f"API key {caller.key} has unknown scopes: {', '.join(sorted(unknown))}",
             f"Choose from {', '.join(sorted(SCOPES))}.",
         )
     return entry["sha256"].lower(), caller
@@ -173,11 +173,11 @@ class KeyAuthenticator:
         if caller is None:
             if self._anonymous is not None:
                 return self._anonymous
-            message = "the API key is unknown" if key else "the request has no API key"
+            message = "invalid API key" if key else "the request has no API key"
             raise Unauthorized(message, _HINT)
         if caller.expires_at and caller.expires_at <= self._clock.now():
             error = ExpiredKey(
-                f"the key {caller.key} has expired", "Ask the operator for a new key."
+                f"API key {caller.key} has expired", "Ask the operator for a new key."
             )
             error.caller = caller
             raise error

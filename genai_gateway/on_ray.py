@@ -123,7 +123,7 @@ class GatewayReplica:
         return self._app
 
     async def check_health(self) -> None:
-        """Passes as long as the process is responding."""
+        """A no-op Ray Serve health check that succeeds whenever the process is responsive."""
 
 
 def deploy(
@@ -133,11 +133,16 @@ def deploy(
     placed: Mapping[str, Any] | None = None,
     timeout_s: float = math.inf,
 ) -> None:
-    """Deploys or updates the gateway, and waits until only new replicas get requests.
+    """Deploys or updates the gateway, and waits until only new replicas receive requests.
 
-    Old replicas exit after finishing their responses. ``build`` creates a gateway in the
-    replica's process, given the replica's name, and must be importable there. ``placed`` are Ray's
-    options for the replicas. Raises RuntimeError if they do not start within ``timeout_s``.
+    Old replicas exit after finishing their responses. Raises RuntimeError if the new replicas do
+    not start in time.
+
+    Args:
+        build: Creates a gateway from a replica name. It must be importable by the replicas.
+        replicas: The number of replicas.
+        placed: The Ray actor options for the replicas.
+        timeout_s: The startup timeout, in seconds.
     """
     deployment = serve.deployment(
         name=DEPLOYMENT,
@@ -161,7 +166,7 @@ def deploy(
 def _await_takeover(old_ids: set[str], replicas: int, timeout_s: float) -> None:
     """Waits until the new replicas are running and the old ones stop accepting requests.
 
-    Serve itself would wait for their last streams. Raises RuntimeError if no replica starts.
+    Unlike Serve, this does not wait for open streams. Raises RuntimeError if no replica starts.
     """
     ready_at, deadline = 0.0, time.monotonic() + timeout_s
     while True:

@@ -16,15 +16,15 @@ _MISSING: Any = object()
 
 
 def parse_object(body: bytes) -> Json:
-    """Parses a body. Raises BadRequest if it is not a JSON object or is nested too deeply."""
+    """Parses a JSON body. Raises BadRequest if it is not an object or is nested too deeply."""
     try:
         data = orjson.loads(body)
     except orjson.JSONDecodeError as error:
         raise BadRequest(
-            f"the body is not JSON: {error}", "Send a UTF-8 encoded JSON object."
+            f"the body is not valid JSON: {error}", "Send a UTF-8 encoded JSON object."
         ) from None
     if not isinstance(data, dict):
-        raise BadRequest("the body is not a JSON object", "Send a JSON object as the body.")
+        raise BadRequest("the body must be a JSON object", "Send a JSON object as the body.")
     if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _exceeds_depth(data, MAX_DEPTH):
         raise BadRequest(
             f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
@@ -50,8 +50,8 @@ def read_token_count(data: Any, *path: str) -> int:
     """Returns the token count at a nested key path, or 0 if it is missing or out of range."""
     for name in path:
         data = data.get(name) if isinstance(data, dict) else None
-    plausible = isinstance(data, (int, float)) and 0 <= data <= _MAX_TOKENS
-    return int(data) if plausible else 0
+    is_valid = isinstance(data, (int, float)) and 0 <= data <= _MAX_TOKENS
+    return int(data) if is_valid else 0
 
 
 def _scalar_value(text: str) -> Any:
@@ -70,7 +70,7 @@ class Fields:
 
     def __init__(self, data: Any, where: str = "") -> None:
         if not isinstance(data, dict):
-            raise BadRequest(f"{where or 'the body'} is not an object", "", where)
+            raise BadRequest(f"{where or 'the body'} must be an object", "", where)
         self.data = data
         # YAML 1.1 parses the unquoted key `on` as the boolean true.
         self._unread = {"on" if name is True else name: value for name, value in data.items()}
@@ -102,7 +102,7 @@ class Fields:
         if isinstance(value, str):
             value = _scalar_value(value)
         if isinstance(value, bool) or not isinstance(value, int):
-            raise self.wrong(name, "a whole number", value)
+            raise self.wrong(name, "an integer", value)
         if least is not None and value < least:
             raise self.wrong(name, f"at least {least}", value)
         if most is not None and value > most:

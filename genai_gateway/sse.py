@@ -28,7 +28,7 @@ class EventParser:
         lines = (self._buffer + chunk).split(b"\n")
         self._buffer = lines.pop()
         if len(self._buffer) > MAX_EVENT_BYTES:
-            raise UpstreamFailed("the upstream sent an event of more than 16 MiB")
+            raise UpstreamFailed("the upstream sent an event larger than 16 MiB")
         for line in lines:
             if line.startswith(b"data: ") and line[-1] != _CARRIAGE_RETURN:
                 # The fast path, for nearly every line that is not empty.

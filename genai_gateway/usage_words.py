@@ -54,21 +54,21 @@ CONVERSE: UsageFieldPaths = {
 _REQUIRED_COUNTS = frozenset({"input", "output", "cached", "reasoning"})
 
 
-def openai_usage(data: Json, table: UsageFieldPaths = CHAT) -> Usage:
+def openai_usage(data: Json, field_paths: UsageFieldPaths = CHAT) -> Usage:
     """Parses token usage in one of OpenAI's schemas.
 
-    Some servers bill reasoning that they count only in the total.
+    Some servers bill for reasoning tokens but report them only as part of the total.
     """
-    usage = _read_counts(data, table)
+    usage = _read_counts(data, field_paths)
     unaccounted = read_token_count(data, "total_tokens") - usage["input"] - usage["output"]
     if usage["input"] and unaccounted > 0:
         usage["output"] += unaccounted
     return Usage(**usage)
 
 
-def format_openai_usage(usage: Usage, table: UsageFieldPaths = CHAT) -> Json:
+def format_openai_usage(usage: Usage, field_paths: UsageFieldPaths = CHAT) -> Json:
     """Formats token usage in one of OpenAI's schemas."""
-    return {**_format_counts(usage, table, _REQUIRED_COUNTS), "total_tokens": usage.total}
+    return {**_format_counts(usage, field_paths, _REQUIRED_COUNTS), "total_tokens": usage.total}
 
 
 def anthropic_usage(data: Json) -> Usage:
@@ -122,8 +122,8 @@ def extract_usage(schema: str, body: Json) -> Usage | None:
     return openai_usage(data, RESPONSES if schema == OPENAI_RESPONSES else CHAT)
 
 
-def _read_counts(data: Json, table: UsageFieldPaths) -> dict[str, int]:
-    return {name: read_token_count(data, *path) for name, path in table.items()}
+def _read_counts(data: Json, field_paths: UsageFieldPaths) -> dict[str, int]:
+    return {name: read_token_count(data, *path) for name, path in field_paths.items()}
 
 
 def _modality_tokens(data: Json, name: str, modality: str) -> int:
@@ -133,9 +133,9 @@ def _modality_tokens(data: Json, name: str, modality: str) -> int:
     return sum(read_token_count(row, "tokenCount") for row in matches)
 
 
-def _format_counts(usage: Usage, table: UsageFieldPaths, required: frozenset[str]) -> Json:
+def _format_counts(usage: Usage, field_paths: UsageFieldPaths, required: frozenset[str]) -> Json:
     counts: Json = {}
-    for name, path in table.items():
+    for name, path in field_paths.items():
         count = getattr(usage, name)
         if count or name in required:
             parent = counts

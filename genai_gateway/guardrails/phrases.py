@@ -51,7 +51,10 @@ def _normalize(text: str) -> str:
 
 
 def _prefix_regex(phrase: str) -> str:
-    """Returns a regex for a phrase's first two characters, or its first at the end of input."""
+    """Returns a regex that matches the start of a phrase.
+
+    It matches the first two characters, or only the first character at the end of the input.
+    """
     before = r"(?<![A-Za-z0-9])" if phrase[0].isascii() and phrase[0].isalnum() else ""
     second = re.escape(phrase[1]) if phrase[1:].strip() and phrase[1] != " " else r"[\s\S]"
     return rf"{before}{re.escape(phrase[0])}(?:{second}|\Z)"

@@ -33,11 +33,11 @@ class Vault:
     @classmethod
     def for_text(cls, text: str) -> Vault:
         """Creates a vault whose placeholders do not collide with anything in ``text``."""
-        mark, number = PLACEHOLDER_PREFIX, 1
-        while mark in text:
+        prefix, number = PLACEHOLDER_PREFIX, 1
+        while prefix in text:
             number += 1
-            mark = f"{PLACEHOLDER_PREFIX}{number}X"
-        return cls(mark)
+            prefix = f"{PLACEHOLDER_PREFIX}{number}X"
+        return cls(prefix)
 
     def __len__(self) -> int:
         return len(self._values)

@@ -46,22 +46,22 @@ _MEDIA_TYPE = re.compile(r"[a-z]+/[\w.+-]+")
 
 
 class Visitor(Protocol):
-    """Callbacks for the strings in a request or response, each with its field path."""
+    """A visitor that is called with each string in a request or response, and its field path."""
 
     def text(self, text: str, place: str) -> str:
         """Scans free text and returns its replacement."""
         ...
 
     def name(self, text: str, place: str) -> str:
-        """Checks and returns an identifier, which must not be redacted. Raises Blocked."""
+        """Returns an identifier unchanged, or raises Blocked if it contains sensitive data."""
         ...
 
     def seam(self, before: str, after: str, place: str) -> None:
-        """Checks for findings that span two adjacent text parts. Raises Blocked."""
+        """Raises Blocked if sensitive content spans the boundary between two text parts."""
         ...
 
     def unread(self, what: str, place: str) -> None:
-        """Handles content that the gateway cannot scan. Raises Blocked."""
+        """Handles content that cannot be scanned. Raises Blocked if the policy forbids it."""
         ...
 
 
@@ -122,27 +122,27 @@ def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
     return replace(value, **changes) if changes else value  # type: ignore[type-var]
 
 
-def walk_json(value: Any, change: JsonChange) -> Any:
-    """Applies ``change`` recursively to every string, key and number in a JSON value.
+def walk_json(value: Any, transform: JsonChange) -> Any:
+    """Applies ``transform`` recursively to every string, key and number in a JSON value.
 
     For a number, the integer part is passed as a string. If it comes back unchanged, the original
     number is preserved.
     """
     if isinstance(value, str):
-        return change(value)
+        return transform(value)
     if isinstance(value, dict):
-        return {change(key): walk_json(item, change) for key, item in value.items()}
+        return {transform(key): walk_json(item, transform) for key, item in value.items()}
     if isinstance(value, list):
-        return [walk_json(item, change) for item in value]
+        return [walk_json(item, transform) for item in value]
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         digits = str(int(value))
-        changed = change(digits)
+        changed = transform(digits)
         return value if changed == digits else changed
     return value
 
 
-def change_json_text(text: str, change: JsonChange) -> str:
-    """Applies ``change`` to the values in a JSON string, or to the whole string if not JSON.
+def change_json_text(text: str, transform: JsonChange) -> str:
+    """Applies ``transform`` to the values in a JSON string, or to the whole string if not JSON.
 
     The original formatting is preserved if nothing changes. JSON with duplicate keys is always
     reserialized, because the shadowed values have not been scanned.
@@ -150,8 +150,8 @@ def change_json_text(text: str, change: JsonChange) -> str:
     try:
         value = orjson.loads(text)
     except orjson.JSONDecodeError:
-        return change(text)
-    changed = walk_json(value, change)
+        return transform(text)
+    changed = walk_json(value, transform)
     if changed == value and not _has_duplicate_keys(text):
         return text
     return orjson.dumps(changed).decode()
@@ -198,11 +198,11 @@ def _visit_part(part: Part, path: str, visitor: Visitor) -> Part:
         text = visitor.text(part.text, f"{path}.text")
         return part if text == part.text and extra is part.extra else Text(text, extra)
     if isinstance(part, ToolCall):
-        change = _bind_path(visitor, f"{path}.tool.arguments")
+        transform = _bind_path(visitor, f"{path}.tool.arguments")
         return ToolCall(
             visitor.name(part.id, f"{path}.tool.id"),
             visitor.name(part.name, f"{path}.tool.name"),
-            change_json_text(part.arguments, change),
+            change_json_text(part.arguments, transform),
             _visit_extra(part.extra, path, visitor),
         )
     if isinstance(part, ToolResult):
@@ -231,12 +231,14 @@ def _visit_unscannable(part: Media | Opaque, path: str, visitor: Visitor) -> Par
             extra=_visit_extra(part.extra, path, visitor),
         )
     visitor.unread(str(part.data.get("type", "part")), path)
-    change = _bind_path(visitor, path)
-    return replace(part, data=walk_json(part.data, lambda t: t if is_media_url(t) else change(t)))
+    transform = _bind_path(visitor, path)
+    return replace(
+        part, data=walk_json(part.data, lambda t: t if is_media_url(t) else transform(t))
+    )
 
 
 def is_media_url(text: str) -> bool:
-    """Checks for a base64 media URL, in which any detector match would be a false positive."""
+    """Checks whether a string is a base64 media URL, which detectors should skip."""
     return text.startswith("data:") and _MEDIA_URL.fullmatch(text) is not None
 
 
@@ -257,13 +259,13 @@ def _visit_effort(effort: str | None, visitor: Visitor) -> str | None:
 
 
 def _visit_tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
-    change = _bind_path(visitor, path)
+    transform = _bind_path(visitor, path)
     if isinstance(tool, Opaque):
-        return replace(tool, data=walk_json(tool.data, change))
+        return replace(tool, data=walk_json(tool.data, transform))
     visitor.name(tool.name, f"{path}.name")
     return replace(
         tool,
-        description=change(tool.description),
+        description=transform(tool.description),
         parameters=_visit_extra(tool.parameters, path, visitor),
         extra=_visit_extra(tool.extra, path, visitor),
     )

@@ -88,7 +88,7 @@ def _is_clean(text: str, detectors: Sequence[Detector]) -> bool:
 
 
 def _safe_prefix_length(text: str, detectors: Sequence[Detector]) -> int:
-    """Returns the length of the prefix that later text cannot turn into a finding."""
+    """Returns how many leading characters can be scanned without waiting for more text."""
     partial_escape = _PARTIAL_ESCAPE.search(text)
     text = text[: partial_escape.start()] if partial_escape else text
     normalized = normalize_text(text)

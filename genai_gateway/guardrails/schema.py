@@ -61,7 +61,7 @@ class SchemaCheck:
             Draft202012Validator.check_schema(schema)
         except SchemaError as error:
             raise BadRequest(
-                f"the response schema is not a JSON schema: {error.message[:200]}",
+                f"the response schema is not a valid JSON schema: {error.message[:200]}",
                 "Correct the schema.",
                 "response_format",
             ) from None
@@ -107,7 +107,7 @@ class SchemaCheck:
         try:
             self._validator.validate(orjson.loads(text))
         except orjson.JSONDecodeError:
-            raise Blocked("the model's response is not JSON", _HINT) from None
+            raise Blocked("the model's response is not valid JSON", _HINT) from None
         except ValidationError as error:
             path = "/".join(map(str, error.absolute_path)) or "the top level"
             raise Blocked(

@@ -35,8 +35,8 @@ _HINTS = {
     "entities": "Remove names from the request.",
     "secrets": "Remove secrets from the request, and rotate any that were exposed.",
     "injection": "Remove text that tells the model to ignore its instructions.",
-    "phrases": "The operator has blocked this subject. Remove it from the request.",
-    "topics": "The operator has blocked this subject. Remove it from the request.",
+    "phrases": "The operator has blocked this topic. Remove it from the request.",
+    "topics": "The operator has blocked this topic. Remove it from the request.",
 }
 # The fields that whole-text steps scan. Prompts and retrieval can bring injections into the
 # instructions too. Topics are allowed there, because operators may have to mention them.
@@ -120,7 +120,7 @@ class CompiledStep:
 
 
 def _classify(classifier: Callable[[str], str], text: str) -> list[Finding]:
-    """Returns a finding that spans the whole text if ``classifier`` assigns it a kind."""
+    """Runs a classifier and reports any match as a finding that spans the whole text."""
     kind = classifier(text)
     return [Finding(kind, 0, len(text))] if kind else []
 
@@ -139,7 +139,7 @@ def _create_detector(step: Step) -> Detector:
 
 @dataclass(slots=True)
 class GuardrailReport:
-    """Finding counts for one exchange, for the audit log and metrics. Contains no scanned text."""
+    """Counts of a request's guardrail findings, for the audit log and metrics. Stores no text."""
 
     policy: str
     texts: int = 0
@@ -148,7 +148,7 @@ class GuardrailReport:
     findings: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
 
     def note(self, side: str, step: Step, kind: str) -> None:
-        """Counts a finding by side, step, kind and action."""
+        """Increments the finding count for a side (input or output), step, kind and action."""
         self.findings[side, step.kind, kind, step.action] += 1
 
     def data(self) -> dict[str, object]:
@@ -209,7 +209,7 @@ class InputVisitor(Visitor):
         self._report.unread[what] += 1
         if self._guard.policy.unread == "refuse" and self._guard.input:
             raise Blocked(
-                f"the policy {self._guard.policy.label} refuses content that it cannot scan:"
+                f"policy {self._guard.policy.label} blocked content that it cannot scan:"
                 f" {what} in {place}",
                 "Send only text, or use a model whose policy sets `unread: pass`.",
             )
@@ -303,27 +303,27 @@ class Channel:
 
     def feed(self, text: str) -> str:
         """Consumes a chunk and returns the text that is safe to send."""
-        return self._filter(text, ending=False)
+        return self._filter(text, is_final=False)
 
     def end(self) -> str:
         """Filters and returns the remaining buffered text."""
-        return self._filter("", ending=True)
+        return self._filter("", is_final=True)
 
-    def _filter(self, text: str, ending: bool) -> str:
+    def _filter(self, text: str, is_final: bool) -> str:
         for scanner in self._scanners:
-            text = scanner.feed(text) + (scanner.end() if ending else "")
+            text = scanner.feed(text) + (scanner.end() if is_final else "")
             if scanner.blocked is not None:
                 self.blocked = self.blocked or scanner.blocked
-                ending = True
+                is_final = True
         if self._restorer is not None:
-            text = self._restorer.feed(text) + (self._restorer.end() if ending else "")
+            text = self._restorer.feed(text) + (self._restorer.end() if is_final else "")
         return text
 
 
 def _blocked_error(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
     """Builds a Blocked error with the finding's kind and path, but never its text."""
     return Blocked(
-        f"the policy {policy.label} refuses {kind} ({step.kind}) in {path}", _HINTS[step.kind]
+        f"policy {policy.label} blocked {kind} ({step.kind}) in {path}", _HINTS[step.kind]
     )
 
 

@@ -35,9 +35,9 @@ class _Block:
     left: int = 0
     used: int = 0
 
-    def lacks(self, need: int) -> bool:
-        """Checks whether ``need`` exceeds the remaining quota. Always False if it is 0."""
-        return need > max(self.left, 0)
+    def lacks(self, amount: int) -> bool:
+        """Checks whether ``amount`` exceeds the remaining quota. An amount of 0 always fits."""
+        return amount > max(self.left, 0)
 
 
 @dataclass(slots=True)
@@ -72,16 +72,16 @@ class Allowance:
         unreachable.
         """
         now = self._clock.now()
-        held = [(meter, meter.window(now), need) for meter, need in needs.items()]
+        amounts = [(meter, meter.window(now), need) for meter, need in needs.items()]
         # Other requests may use up the grant during the wait, so refill in a loop.
-        while (blocks := self._find_blocks(held)) is None:
+        while (blocks := self._find_blocks(amounts)) is None:
             async with self._refill_lock:
-                await self._refill(held, now)
-        for block, (_, _, need) in zip(blocks, held, strict=True):
+                await self._refill(amounts, now)
+        for block, (_, _, need) in zip(blocks, amounts, strict=True):
             block.left -= need
             block.used = now
-        reservation = Reservation(request, held)
-        if held:
+        reservation = Reservation(request, amounts)
+        if amounts:
             self._opened[request] = reservation
         return reservation
 
@@ -109,7 +109,7 @@ class Allowance:
             try:
                 await self.flush()
             except Exception as error:
-                _log.warning("the ledger cannot be reached: %s", error)
+                _log.warning("the usage ledger cannot be reached: %s", error)
 
     async def flush(self) -> None:
         """Sends pending usage to the ledger. A failed batch is retried on the next call."""
@@ -128,20 +128,20 @@ class Allowance:
             block.used = -_IDLE_TIMEOUT
         await self.flush()
 
-    def _find_blocks(self, held: list[tuple[Meter, int, int]]) -> list[_Block] | None:
-        """Returns the blocks that cover the amounts, or None if any block is insufficient."""
+    def _find_blocks(self, amounts: list[tuple[Meter, int, int]]) -> list[_Block] | None:
+        """Returns the quota block for each requested amount, or None if any is insufficient."""
         blocks = []
-        for meter, window, need in held:
+        for meter, window, need in amounts:
             block = self._block(meter, window)
             if block.lacks(need):
                 return None
             blocks.append(block)
         return blocks
 
-    async def _refill(self, held: list[tuple[Meter, int, int]], now: int) -> None:
+    async def _refill(self, amounts: list[tuple[Meter, int, int]], now: int) -> None:
         insufficient = [
             (meter, window, need)
-            for meter, window, need in held
+            for meter, window, need in amounts
             if self._block(meter, window).lacks(need)
         ]
         requests = [
@@ -154,18 +154,18 @@ class Allowance:
         # Shield the call so that granted quota is not lost if the client disconnects.
         grants = await asyncio.shield(self._request_grants(requests, now))
         if grants is None:
-            raise Unavailable("the ledger cannot be reached", "Try again shortly.")
+            raise Unavailable("the usage ledger cannot be reached", "Try again shortly.")
         for (meter, window, need), grant in zip(insufficient, grants, strict=True):
             if not grant.amount:
                 raise limit_error(meter, need, self._block(meter, window).left + grant.left, now)
 
     async def _request_grants(self, requests: list[BlockRequest], now: int) -> list[Grant] | None:
-        """Requests grants and adds them to the blocks. Returns None if the ledger is down."""
+        """Requests more quota from the ledger. Returns the grants, or None if it is down."""
         try:
             grants = await self._ledger.grant(self._replica, requests)
         except Exception as error:
             # The details are for the operator, not for the client.
-            _log.error("the ledger cannot be reached: %s", error)
+            _log.error("the usage ledger cannot be reached: %s", error)
             return None
         for request, grant in zip(requests, grants, strict=True):
             block = self._block(request.meter, request.window)
@@ -198,7 +198,7 @@ class Allowance:
         return batch
 
     def _take_overspend(self) -> list[LedgerEntry]:
-        """Returns the spending that no block covered, and removes it from the block totals."""
+        """Returns and clears the usage that exceeded the granted quota."""
         overspend: list[LedgerEntry] = []
         for key, block in self._blocks.items():
             if block.left < 0:
@@ -219,19 +219,19 @@ class Allowance:
         return returned
 
 
-def limit_error(meter: Meter, need: int, remaining: int, now: int) -> GatewayError:
+def limit_error(meter: Meter, required_amount: int, remaining: int, now: int) -> GatewayError:
     """Builds the error for a request that would exceed a budget or rate limit."""
     wait_s = (meter.window_end(now) - now) / SECOND
     if meter.unit == "usd":
         return OutOfBudget(
-            f"the budget of {meter.account} has {max(remaining, 0) / 1e9:.6f} USD left this month,"
-            f" and this request may cost {need / 1e9:.6f} USD",
+            f"the budget for {meter.account} has {max(remaining, 0) / 1e9:.6f} USD left this"
+            f" month, but this request may cost {required_amount / 1e9:.6f} USD",
             "Lower max_tokens, wait until next month, or request a budget increase.",
         )
-    if need > meter.limit:
+    if required_amount > meter.limit:
         return Limited(
-            f"the request may use {need:,} {meter.unit}, but {meter.account} is limited to"
-            f" {meter.limit:,} per minute",
+            f"the request may use {required_amount:,} {meter.unit}, but {meter.account} is"
+            f" limited to {meter.limit:,} per minute",
             "Lower max_tokens or shorten the conversation.",
         )
     return Limited(
@@ -241,11 +241,11 @@ def limit_error(meter: Meter, need: int, remaining: int, now: int) -> GatewayErr
     )
 
 
-def _block_size(meter: Meter, need: int) -> int:
-    """Returns the next block size: enough for several requests, but a fraction of the limit."""
+def _block_size(meter: Meter, required_amount: int) -> int:
+    """Returns how much quota to request: several requests' worth, but a fraction of the limit."""
     if meter.unit == "usd":
-        return max(need, min(meter.limit // 50, 16 * need))
-    return max(need, meter.limit // 10)
+        return max(required_amount, min(meter.limit // 50, 16 * required_amount))
+    return max(required_amount, meter.limit // 10)
 
 
 def _reservation_lines(reservation: Reservation) -> list[LedgerEntry]:

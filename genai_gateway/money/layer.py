@@ -95,9 +95,9 @@ class MeteringLayer:
         self,
         exchange: Exchange,
         request: EmbeddingRequest,
-        answer: Callable[[], Awaitable[_Computed]],
+        compute: Callable[[], Awaitable[_Computed]],
     ) -> _Computed:
-        """Reserves quota, runs the embedding or rerank call ``answer``, and charges for it.
+        """Reserves quota, runs an embedding or rerank call and charges for its usage.
 
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
@@ -105,7 +105,7 @@ class MeteringLayer:
         needs = self._needs(exchange.route, self._get_meters(exchange.caller), request)
         charge = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs), request)
-        result = await bill.charge_failures(answer())
+        result = await bill.charge_failures(compute())
         bill.settle_answer(result.usage, 0)
         return result
 
@@ -184,12 +184,12 @@ class _Bill:
 
     def __init__(
         self,
-        metered: MeteringLayer,
+        layer: MeteringLayer,
         exchange: Exchange,
         reservation: Reservation,
         embedding: EmbeddingRequest | None = None,
     ) -> None:
-        self._metered = metered
+        self._metered = layer
         self._exchange = exchange
         self._reservation = reservation
         self._embedding = embedding
@@ -271,7 +271,7 @@ class _Bill:
 async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
     """Forwards a stream and charges for its output when it ends, even on failure."""
     usage: Usage | None = None
-    characters, early = 0, False
+    characters, has_only_initial_usage = 0, False
     try:
         async for events in stream:
             for event in events:
@@ -282,10 +282,10 @@ async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
                 elif isinstance(event, ToolDelta):
                     characters += len(event.arguments)
                 elif isinstance(event, (UsageReported, Started)):
-                    usage, early = event.usage, isinstance(event, Started)
+                    usage, has_only_initial_usage = event.usage, isinstance(event, Started)
             yield events
     finally:
-        bill.settle_answer(usage, characters, early)
+        bill.settle_answer(usage, characters, has_only_initial_usage)
         await stream.aclose()  # type: ignore[attr-defined]
 
 

@@ -1,14 +1,12 @@
-"""The interface of the ledger, which tracks the remaining quota for every limit.
+"""The interface for the usage ledger, which tracks the remaining quota for every limit.
 
-Amounts are integers: nano-dollars, requests or tokens. The ledger grants *blocks* to replicas. A
-replica spends its blocks without further calls, and reports what it spent. A block counts as used
-until it is returned, so
+Amounts are integers: nano-dollars, requests or tokens. The ledger grants *blocks* of quota to
+replicas, which spend them locally and then report their usage. A block counts as used until it is
+returned, so settled usage plus outstanding blocks never exceeds the limit, even if replicas crash.
 
-    settled + held by replicas ≤ limit
-
-holds at all times, even if replicas crash. There is one exception: cost that a provider reports
-above the reservation is charged although it exceeds the limit, and then nothing more is granted.
-The block of a dead replica stays held until its window ends, because it may have been spent.
+The one exception is when a provider reports a higher cost than was reserved. That cost is charged
+even if it exceeds the limit, after which no more quota is granted. A dead replica's block stays
+reserved until its window ends, because it may have been spent.
 """
 
 from __future__ import annotations

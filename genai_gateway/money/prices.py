@@ -61,7 +61,7 @@ class Price:
         )
 
     def most(self, input_tokens: int, output_tokens: int) -> int:
-        """Returns the maximum cost, in nano-dollars, of a turn within these token limits."""
+        """Returns a request's maximum cost in nano-dollars, given its token limits."""
         extra = dict(self.surcharges)
         uncached_rate = self.input + extra.get("audio_input", 0)
         cache_write = self.cache_written + extra.get("cache_written_long", 0)
@@ -98,7 +98,7 @@ def read_price(fields: Fields) -> Price:
 
 
 def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
-    """Builds a Price from nano-dollars per token type. Missing types use their base price."""
+    """Builds a Price from nano-dollar rates by token type. Omitted types use the base rate."""
     input_rate = prices["input"]
     rates = {"cached": input_rate, "cache_written": input_rate, **prices}
     extra = {

@@ -220,8 +220,8 @@ class RedisLedger(Ledger):
             await self._cluster.aclose()
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        results = await self._run("grant", replica, [_encode_request(ask) for ask in asks])
-        return [Grant(int(amount), int(left)) for amount, left in results]
+        results = await self._run("grant", replica, [_encode_request(request) for request in asks])
+        return [Grant(int(amount), int(remaining)) for amount, remaining in results]
 
     async def report(self, replica: str, batch: Batch) -> None:
         payload = {

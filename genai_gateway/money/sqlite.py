@@ -141,10 +141,10 @@ class SqliteLedger(Ledger):
             (amount, line.account, line.unit, line.window),
         )
 
-    def _open(self, replica: str, opened: dict[str, list[LedgerEntry]]) -> None:
+    def _open(self, replica: str, reservations: dict[str, list[LedgerEntry]]) -> None:
         rows = [
             (replica, request, line.account, line.unit, line.window, line.amount)
-            for request, lines in opened.items()
+            for request, lines in reservations.items()
             for line in lines
         ]
         self._db.executemany("INSERT INTO open VALUES (?, ?, ?, ?, ?, ?)", rows)

@@ -113,7 +113,7 @@ def open_tokenizer(name: str) -> Tokenizer:
     except Exception as error:  # the library raises plain Exception
         reason = str(error).partition("\n")[0]
         raise ConfigurationError(
-            f"the tokenizer {name} cannot be loaded: {reason}",
+            f"tokenizer {name} cannot be loaded: {reason}",
             "Use the absolute path of a tokenizer.json, or the name of a model on Hugging Face.",
         ) from None
     tokenizer.no_truncation()

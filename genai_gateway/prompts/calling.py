@@ -65,7 +65,7 @@ class HttpFeatures:
             raise _unavailable_error(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
-                f"the feature service {service} rejected the keys: {data.get('detail', '')}",
+                f"feature service {service} rejected the entity keys: {data.get('detail', '')}",
                 "Pass the service's entity keys in prompt.variables.",
                 "prompt.variables",
             )
@@ -87,7 +87,7 @@ class HttpFeatures:
 
 def _unavailable_error(service: str, reason: str) -> Unavailable:
     return Unavailable(
-        f"the features of {service} are unavailable ({reason})",
+        f"feature service {service} is unavailable ({reason})",
         "Retry, or pass the feature values in prompt.variables.",
     )
 
@@ -96,7 +96,7 @@ def _unavailable_error(service: str, reason: str) -> Unavailable:
 class PromptCall:
     """A request expanded from a stored prompt, with the prompt's name and version.
 
-    ``complete`` returns the request with features filled in. It is None if none are missing.
+    ``complete`` returns the request with features filled in. It is None if no lookup is needed.
     """
 
     request: ChatRequest
@@ -125,9 +125,9 @@ class StoredPrompts:
         values, lookup = _template_values(template, variables), template.lookup
         missing = {n: ref for n, ref in template.features.items() if values.get(n) is None}
 
-        def fill(features: Mapping[str, Any], later: Container[str] = ()) -> ChatRequest:
-            stored = ChatSurface().read(template.fill({**values, **features}, later))
-            return _merge_requests(stored, _parse_overrides(surface, body, stored))
+        def fill(features: Mapping[str, Any], deferred: Container[str] = ()) -> ChatRequest:
+            stored_request = ChatSurface().read(template.fill({**values, **features}, deferred))
+            return _merge_requests(stored_request, _parse_overrides(surface, body, stored_request))
 
         if lookup is None or not missing:
             return PromptCall(fill({}), template.label)
@@ -137,7 +137,7 @@ class StoredPrompts:
             features = {n: row.get(ref.replace(":", "__")) for n, ref in missing.items()}
             return fill({name: value for name, value in features.items() if value is not None})
 
-        return PromptCall(fill({}, later=missing), template.label, complete)
+        return PromptCall(fill({}, deferred=missing), template.label, complete)
 
     async def _look_up(self, lookup: Lookup, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         if self._features is None:
@@ -169,20 +169,20 @@ def _parse_version(call: Fields) -> int | str:
     return int(version)
 
 
-def _parse_overrides(surface: Surface, body: Json, stored: ChatRequest) -> ChatRequest:
+def _parse_overrides(surface: Surface, body: Json, stored_request: ChatRequest) -> ChatRequest:
     """Parses a request without its ``prompt`` field. Messages and model are optional."""
     input_field, dummy = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
     has_input = bool(body.get(input_field))
-    rest = {"model": stored.model, **body}
+    rest = {"model": stored_request.model, **body}
     del rest["prompt"]
     request = surface.read(rest if has_input else {**rest, input_field: dummy})
     return request if has_input else replace(request, messages=request.messages[:-1])
 
 
-def _merge_requests(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
+def _merge_requests(stored_request: ChatRequest, request: ChatRequest) -> ChatRequest:
     """Merges a request's settings and messages into the stored prompt."""
-    if stored.extra and request.schema != OPENAI_CHAT:
-        extra = ", ".join(stored.extra)
+    if stored_request.extra and request.schema != OPENAI_CHAT:
+        extra = ", ".join(stored_request.extra)
         raise BadRequest(
             f"the prompt sets {extra}, which only chat completions support",
             "Use the Chat Completions API for this prompt.",
@@ -193,8 +193,10 @@ def _merge_requests(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
         n: getattr(request, n) for n in names if getattr(request, n) != getattr(_EMPTY_REQUEST, n)
     }
     # Extra fields are merged one by one.
-    settings["extra"] = {**stored.extra, **request.extra}
-    settings["metadata"] = {**stored.metadata, **request.metadata}
+    settings["extra"] = {**stored_request.extra, **request.extra}
+    settings["metadata"] = {**stored_request.metadata, **request.metadata}
     # Drop the raw body, because it does not include the stored prompt's content.
     settings["document"] = NOTHING
-    return replace(stored, **settings, messages=(*stored.messages, *request.messages))
+    return replace(
+        stored_request, **settings, messages=(*stored_request.messages, *request.messages)
+    )

@@ -42,7 +42,7 @@ _Z95 = 1.959964
 
 
 async def exact(case: Mapping[str, Any], answer: str) -> Grade:
-    """Scores 1 if the output equals the case's ``expected``, ignoring case and spacing."""
+    """Scores 1 if the output equals the expected value, ignoring case and whitespace."""
     return Grade(float(_normalize(answer) == _normalize(str(case["expected"]))))
 
 
@@ -79,7 +79,7 @@ def judged_by(ask: SendChat, model: str, rubric: str) -> Grader:
         reply = await ask({"model": model, "messages": messages, "temperature": 0})
         numbers = [float(number) for number in _NUMBER.findall(_OUT_OF_TEN.sub("", reply))]
         if not numbers or numbers[-1] > 10:
-            raise BadRequest(f"the judge's reply has no grade: {reply[:200]!r}")
+            raise BadRequest(f"the judge model's response contains no grade: {reply[:200]!r}")
         return Grade(numbers[-1] / 10, reply.strip())
 
     return grade
@@ -129,7 +129,7 @@ class Comparison:
 
     @property
     def verdict(self) -> str:
-        """``better``, ``worse``, or ``undecided`` if the interval contains 0."""
+        """The result: ``better``, ``worse``, or ``undecided`` if the interval contains 0."""
         if self.low > 0:
             return "better"
         return "worse" if self.high < 0 else "undecided"

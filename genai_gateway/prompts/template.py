@@ -46,15 +46,14 @@ class Variable:
             isinstance(value, bool) and bool not in allowed_types
         ):
             raise BadRequest(
-                f"the variable {self.name} must be {self.type}, not {type(value).__name__}",
+                f"variable {self.name} must be {self.type}, not {type(value).__name__}",
                 f"Send {self.name} as {self.type}.",
                 f"variables.{self.name}",
             )
         text = value if isinstance(value, str) else orjson.dumps(value).decode()
         if len(text) > self.longest:
             raise BadRequest(
-                f"the variable {self.name} has {len(text):,} characters, more than"
-                f" {self.longest:,}",
+                f"variable {self.name} has {len(text):,} characters; the limit is {self.longest:,}",
                 "Send a shorter value.",
                 f"variables.{self.name}",
             )
@@ -63,7 +62,7 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """A prompt's feature service, and the variables used as entity keys and request fields."""
+    """A prompt's feature lookup: the feature service, entity keys and request fields to use."""
 
     service: str
     entities: tuple[str, ...]
@@ -115,8 +114,8 @@ class PromptTemplate:
         for name in values:
             if name not in names:
                 raise BadRequest(
-                    f"{self.name} has no variable {name}",
-                    f"Remove it. Known variables: {', '.join(sorted(names)) or 'none'}.",
+                    f"prompt {self.name} has no variable {name}",
+                    f"Remove the variable. Known variables: {', '.join(sorted(names)) or 'none'}.",
                     f"variables.{name}",
                 )
         texts = {
@@ -133,7 +132,7 @@ class PromptTemplate:
         value = values.get(variable.name, variable.default)
         if value is None:
             raise BadRequest(
-                f"the variable {variable.name} of {self.name} is missing",
+                f"missing variable {variable.name} for prompt {self.name}",
                 f"Send {variable.name} as {variable.type}.",
                 f"variables.{variable.name}",
             )
@@ -170,13 +169,13 @@ def _validate_template(template: PromptTemplate) -> None:
     if used != declared:
         mismatched = ", ".join(sorted(used ^ declared))
         raise BadRequest(
-            f"{name}@{version} has undeclared or unused variables: {mismatched}",
-            "Declare each variable that the messages use, and no others.",
+            f"prompt {name}@{version} has undeclared or unused variables: {mismatched}",
+            "Declare exactly the variables that the prompt's messages use.",
             "variables",
         )
     if template.features and template.lookup is None:
         raise BadRequest(
-            f"{name}@{version} uses features but specifies no feature service",
+            f"prompt {name}@{version} uses features but specifies no feature service",
             "Add features: {service: NAME, entities: [KEY]}.",
             "features",
         )

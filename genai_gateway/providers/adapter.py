@@ -60,8 +60,10 @@ _SIGNATURE = "extra_content"
 class Call:
     """An HTTP request to a model server.
 
-    ``ignored`` lists the dropped hints. ``schema`` is the response schema, if it differs from the
-    adapter's. ``instead`` is the fallback call for servers that do not support ``path``.
+    Attributes:
+        ignored: The optional request fields that were dropped.
+        schema: The response schema, if it differs from the adapter's.
+        instead: The fallback request for servers that do not support ``path``.
     """
 
     path: str
@@ -88,7 +90,7 @@ class StreamReader(Protocol):
 
 
 class Adapter(Protocol):
-    """Translates to and from a provider's schema.
+    """Translates requests and responses to and from a provider's API schema.
 
     ``name`` appears in error messages, ``parser`` splits streams into events, and ``count_field``
     is the response field that holds a token count. Embeddings, reranking and token counting are
@@ -144,7 +146,7 @@ class Adapter(Protocol):
 def token_ids_error(name: str) -> CannotTranslate:
     """Returns the error for token IDs sent to a model that may use a different vocabulary."""
     return CannotTranslate(
-        f"{name} may use a different vocabulary and misread these token IDs",
+        f"cannot send token IDs to {name}: it may use a different vocabulary",
         "Send strings. In LangChain, set check_embedding_ctx_length=False.",
         "input",
     )
@@ -232,7 +234,7 @@ class FieldFilter:
         return tuple(self._ignored)
 
     def extra(self, extra: Extra) -> Extra:
-        """Returns the extra fields to forward. Raises CannotTranslate."""
+        """Returns the extra fields to forward. Raises CannotTranslate for unsupported fields."""
         if self.same_schema or not extra:
             return extra
         for name in extra:
@@ -258,7 +260,7 @@ class FieldFilter:
         return tool.data
 
     def opaque(self, part: Opaque) -> None:
-        """Drops encrypted reasoning. Raises CannotTranslate for any other opaque part."""
+        """Drops encrypted reasoning. Raises CannotTranslate for other provider-specific parts."""
         if not is_encrypted_reasoning(part):
             raise self.unsupported(str(part.data.get("type")))
         self.ignore("reasoning", part)
@@ -266,7 +268,8 @@ class FieldFilter:
     def unsupported(self, name: str) -> CannotTranslate:
         """Returns the error for a field that the provider's schema does not support."""
         return CannotTranslate(
-            f"{name} is not supported by the {self._name} schema, which this model uses",
-            "Remove it, or use a model whose targets have the same schema as your client.",
+            f"{name} is not supported by this model's API schema ({self._name})",
+            "Remove it from the request, or use a model whose provider has the same API as your "
+            "client.",
             name,
         )

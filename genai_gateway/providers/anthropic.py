@@ -76,7 +76,7 @@ _KNOWN_BLOCK_TYPES = ("text", "tool_use", "thinking")
 
 
 class AnthropicAdapter(Adapter):
-    """Anthropic's Messages API."""
+    """The adapter for Anthropic's Messages API."""
 
     schema = ANTHROPIC
     name = "Anthropic"
@@ -372,10 +372,10 @@ class AnthropicReader(StreamReader):
     def _block(self, body: Json) -> Iterator[Event]:
         block, index = body["content_block"], body["index"]
         if block["type"] == "tool_use":
-            number = self._tools[index] = len(self._tools)
-            yield ToolStarted(number, block["id"], block["name"])
+            tool_index = self._tools[index] = len(self._tools)
+            yield ToolStarted(tool_index, block["id"], block["name"])
             if block.get("input"):
-                yield ToolDelta(number, orjson.dumps(block["input"]).decode())
+                yield ToolDelta(tool_index, orjson.dumps(block["input"]).decode())
             else:
                 self._without_input.add(index)
         elif block["type"] not in _KNOWN_BLOCK_TYPES:

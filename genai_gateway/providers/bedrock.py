@@ -331,9 +331,9 @@ class ConverseReader(StreamReader):
         if call is None or "type" in call:
             yield Unknown(CONVERSE, start)
             return
-        number = self._tools[index] = len(self._tools)
+        tool_index = self._tools[index] = len(self._tools)
         self._without_input.add(index)
-        yield ToolStarted(number, call["toolUseId"], call["name"])
+        yield ToolStarted(tool_index, call["toolUseId"], call["name"])
 
     def _delta(self, index: int, delta: Json) -> Iterator[Event]:
         reasoning = delta.get("reasoningContent") or {}

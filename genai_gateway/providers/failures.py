@@ -77,7 +77,7 @@ def rate_limit_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def _extract_error(body: Json) -> Json:
-    """Extracts the error from a body, adding a code if its message says the prompt is too long."""
+    """Extracts the error object from a response body, adding a code for context length errors."""
     error = body.get("error", body)
     if not isinstance(error, dict) or len(orjson.dumps(error)) > _MAX_ERROR_BYTES:
         return {}

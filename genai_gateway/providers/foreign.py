@@ -35,9 +35,9 @@ def adapt_to_schema(
     choice = request.tool_choice
     if choice is not None and choice.mode in ("any", "one"):
         raise CannotTranslate(
-            f"the {name} schema, which this model uses, has no tool {types[0]}, and tool_choice"
-            " requires a call",
-            "Remove tool_choice, or use a model whose provider has this tool.",
+            f"tool_choice requires a tool call, but this model's API schema ({name}) does not"
+            f" support tool {types[0]}",
+            "Remove tool_choice, or use a model whose provider supports this tool.",
             "tools",
         )
     # Providers reject tool settings in a request without tools.
@@ -51,7 +51,7 @@ def _should_drop(tool: Tool | Opaque, schema: str) -> bool:
 
 
 def _is_tool_reference(part: Part) -> bool:
-    """Whether a part is a tool search result that refers to one of the request's tools."""
+    """Checks whether a part is a tool search result that references a tool in the request."""
     return isinstance(part, Opaque) and part.data.get("type") == "tool_reference"
 
 

@@ -79,7 +79,7 @@ _STOP_REASONS: dict[object, StopReason] = {
 
 
 class GeminiAdapter(Adapter):
-    """Gemini's ``generateContent`` and embedding APIs. ``folder`` is the model path prefix."""
+    """The adapter for Gemini's chat and embedding APIs. ``folder`` is the model path prefix."""
 
     schema = GEMINI
     name = "Gemini"
@@ -206,11 +206,11 @@ class _ContentWriter:
         _, name = self._calls.get(result.call_id, (0, ""))
         if not name:
             raise CannotTranslate(
-                f"the tool result {result.call_id} has no matching call before it",
+                f"tool result {result.call_id} does not match any earlier tool call",
                 "Send the whole conversation.",
             )
         if any(not isinstance(part, Text) for part in result.parts):
-            raise self._field_filter.unsupported("a tool result that is not text")
+            raise self._field_filter.unsupported("a non-text tool result")
         text = "".join(part.text for part in result.parts if isinstance(part, Text))
         response = {"error": text} if result.failed else {"result": text}
         return {"functionResponse": {"id": result.call_id, "name": name, "response": response}}

@@ -97,15 +97,17 @@ def azure_path_builder(base_url: str, api_version: str) -> PathBuilder:
 
 
 class OpenAIAdapter(Adapter):
-    """Chat completions and embeddings for OpenAI, Azure, vLLM, Ollama, Ray Serve LLM and others.
+    """The adapter for OpenAI and compatible servers: Azure, vLLM, Ollama, Ray Serve LLM and others.
 
-    ``limit_field`` is the server's name for the output token limit, if known. OpenAI requires
-    ``max_completion_tokens``. Other servers may silently ignore an unknown name or may forward
-    requests to OpenAI, so by default they get the name that the client used.
-
-    ``key_header`` is the API key header (``api-key`` for Azure). ``address`` builds paths that
-    depend on the model. ``reads_tokens`` allows token IDs as embedding input, for models whose
-    vocabulary clients know.
+    Args:
+        base_url: The server's base URL.
+        limit_field: The server's name for the output token limit, if known. OpenAI requires
+            ``max_completion_tokens``. For other servers, the default is the name that the client
+            used, since they may ignore an unknown name or forward requests to OpenAI.
+        key_header: The API key header (``api-key`` for Azure).
+        address: Builds model-specific request paths.
+        reads_tokens: Whether to accept token IDs as embedding input. This is safe only if clients
+            know the model's vocabulary.
     """
 
     schema = OPENAI_CHAT
@@ -301,7 +303,7 @@ def _with_reasoning(message: Message) -> Message:
 
 
 def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Json]:
-    """Converts a message to OpenAI messages, starting with one for each tool result."""
+    """Converts a message to OpenAI's format. Tool results come first, as separate messages."""
     results = [
         _tool_message(part, field_filter) for part in message.parts if isinstance(part, ToolResult)
     ]

@@ -61,7 +61,7 @@ _STOP_REASONS: dict[str, StopReason] = {"content_filter": "filter", "max_output_
 
 
 class ResponsesAdapter(OpenAIAdapter):
-    """Calls ``POST /responses``. Embeddings use the standard OpenAI endpoint."""
+    """The adapter for OpenAI's Responses API. Embeddings use the standard OpenAI endpoint."""
 
     schema = OPENAI_RESPONSES
     name = "OpenAI Responses"
@@ -132,12 +132,12 @@ def _passthrough_call(request: ChatRequest, model: str) -> Call:
 
 
 def _has_foreign_signature(item: Json) -> bool:
-    """Whether an item has another provider's signature, which the gateway encodes as JSON."""
+    """Checks whether an item contains another provider's signature, encoded as JSON."""
     return str(item.get("encrypted_content") or "").startswith("{")
 
 
 def _drop_references(items: list[Json]) -> Iterator[Json]:
-    """Yields the items without references to unstored items, which the provider rejects.
+    """Removes references to items that the provider has not stored and would reject.
 
     A reasoning item that includes its content keeps its ID, because the schema requires one.
     """
@@ -173,7 +173,7 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
         return {**field_filter.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
         if any(not isinstance(inner, Text) for inner in part.parts):
-            raise field_filter.unsupported("a tool result that is not text")
+            raise field_filter.unsupported("a non-text tool result")
         text = "".join(inner.text for inner in part.parts if isinstance(inner, Text))
         output = f"Error: {text}" if part.failed else text
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
@@ -257,7 +257,7 @@ def _read_item(item: Json) -> Iterator[Part]:
 
 
 def response_stop_reason(response: Json) -> tuple[StopReason, str]:
-    """Returns a response's stop reason, ignoring tool calls, and the provider's raw reason."""
+    """Returns a response's (normalized, raw) stop reason. Tool calls are not considered."""
     reason = (response.get("incomplete_details") or {}).get("reason")
     if reason:
         return _STOP_REASONS.get(str(reason), "other"), str(reason)
@@ -317,10 +317,10 @@ class ResponsesReader(StreamReader):
     def _item(self, body: Json) -> Iterator[Event]:
         item = body["item"]
         if item["type"] == "function_call":
-            number = self._tools[_item_key(body)] = len(self._tools)
-            yield ToolStarted(number, item["call_id"], item["name"])
+            tool_index = self._tools[_item_key(body)] = len(self._tools)
+            yield ToolStarted(tool_index, item["call_id"], item["name"])
             if item.get("arguments"):
-                yield ToolDelta(number, item["arguments"])
+                yield ToolDelta(tool_index, item["arguments"])
 
     def _end(self, response: Json) -> Iterator[Event]:
         self.complete = True

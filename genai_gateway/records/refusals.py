@@ -1,4 +1,4 @@
-"""Merges the records of rejected requests so that a flood cannot fill the disk."""
+"""Merges audit records for rejected requests, so that a request flood cannot fill the disk."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class RejectionMerger:
         self._merged: dict[str, ExchangeRecord] = {}
 
     def try_merge(self, record: ExchangeRecord) -> bool:
-        """Merges a record if its key is over the limit, and returns whether it was merged."""
+        """Merges a record if its API key is over the daily limit. Returns True if merged."""
         if record.outcome != REFUSED or (record.model and record.error != "Forbidden"):
             return False  # guardrail rejections are never merged, to preserve their findings
         if record.at // _DAY > self._day:

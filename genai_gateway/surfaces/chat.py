@@ -269,7 +269,7 @@ def _parse_max_tokens(fields: Fields) -> int | None:
     limit = fields.integer("max_completion_tokens", least=0)
     if legacy_limit is not None and limit is not None:
         raise BadRequest(
-            "max_tokens and max_completion_tokens are both set",
+            "max_tokens and max_completion_tokens cannot both be set",
             "Send only max_completion_tokens.",
             "max_tokens",
         )
@@ -324,7 +324,7 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
 
 
 def _cited_pages(parts: tuple[Part, ...]) -> Iterator[WebCitation]:
-    """Yields the cited pages, with offsets relative to the concatenated text."""
+    """Yields the web citations, with offsets relative to the concatenated text."""
     length = 0
     for part in parts:
         if isinstance(part, Text):

@@ -25,7 +25,7 @@ from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.usage_words import format_openai_usage
 from tondo.genai_gateway.words import openai_finish_reason
 
-_UNSUPPORTED_PROMPT = "a prompt that is not one text"
+_UNSUPPORTED_PROMPT = "a batched or tokenized prompt"
 
 
 class CompletionsSurface(Surface):

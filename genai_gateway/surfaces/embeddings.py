@@ -48,7 +48,9 @@ def _parse_inputs(fields: Fields) -> tuple[str | list[int], ...]:
     if not isinstance(inputs, list) or not inputs:
         raise fields.wrong("input", "a string or a non-empty list", inputs)
     if len(inputs) > _MAX_INPUTS:
-        raise BadRequest(f"more than {_MAX_INPUTS:,} inputs: {len(inputs):,}", "", "input")
+        raise BadRequest(
+            f"too many inputs: got {len(inputs):,}, the limit is {_MAX_INPUTS:,}", "", "input"
+        )
     if all(_is_token(token) for token in inputs):
         return (inputs,)
     for n, value in enumerate(inputs):

@@ -188,10 +188,12 @@ def _parse_tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
     kind = choice.text("type")
     if kind not in _MODES:
         raise choice.wrong("type", "auto, any, tool or none", kind)
-    serial = choice.flag("disable_parallel_tool_use")
+    disable_parallel = choice.flag("disable_parallel_tool_use")
     name = choice.text("name") if kind == "tool" else ""
     choice.done()
-    return ToolChoice(_MODES[kind], name), None if serial is None else not serial  # type: ignore[arg-type]
+    return ToolChoice(
+        _MODES[kind], name
+    ), None if disable_parallel is None else not disable_parallel  # type: ignore[arg-type]
 
 
 def _parse_output_config(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:

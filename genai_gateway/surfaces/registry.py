@@ -37,7 +37,7 @@ class Endpoint:
     def read(self, headers: Mapping[str, str], body: Json) -> Json:
         """Returns the body with the ``anthropic-beta`` header merged in.
 
-        Raises BadRequest for an unsupported version, or a field that the version no longer has.
+        Raises BadRequest for an unsupported version, or a field removed in that version.
         """
         if not self.anthropic:
             return body

@@ -18,7 +18,7 @@ def read_rerank(body: Json) -> RerankRequest:
     if not documents:
         raise fields.wrong("documents", "a non-empty list", documents)
     if len(documents) > _MAX_DOCUMENTS:
-        message = f"more than {_MAX_DOCUMENTS:,} documents: {len(documents):,}"
+        message = f"too many documents: got {len(documents):,}, the limit is {_MAX_DOCUMENTS:,}"
         raise BadRequest(message, "Split the documents across multiple requests.", "documents")
     texts = [_document_text(fields, index, document) for index, document in enumerate(documents)]
     return RerankRequest(

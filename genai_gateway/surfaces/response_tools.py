@@ -34,7 +34,7 @@ _CUSTOM_TOOL_SCHEMA = {
 
 @dataclass(frozen=True, slots=True)
 class _ToolDeclaration:
-    """A tool as the client declared it."""
+    """A tool's original declaration in the client's request."""
 
     name: str
     namespace: str = ""
@@ -79,7 +79,7 @@ class ClientTools:
         self._declared = dict(_declarations(document))
 
     def takes_text(self, name: str) -> bool:
-        """Whether a function represents a custom tool with free-text input."""
+        """Checks whether a function represents a custom tool with free-text input."""
         return name in self._declared and self._declared[name].takes_text
 
     def item(self, call: Json) -> Json:

@@ -188,7 +188,7 @@ def _parse_message(fields: Fields) -> Message:
 
 
 def _extra_fields(fields: Fields) -> Extra:
-    """Returns an item's unread fields, without a stored item's ``id`` and ``status``."""
+    """Returns an input item's unparsed fields, excluding ``id`` and ``status``."""
     fields.any("id"), fields.any("status")
     return fields.rest() or NOTHING
 

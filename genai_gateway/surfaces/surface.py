@@ -79,7 +79,10 @@ class Surface(Protocol):
 
 
 def read_tool(fields: Fields, schema: str, default: Json | None = None) -> Tool:
-    """Parses a function tool. ``schema`` names its parameters field. Raises BadRequest."""
+    """Parses a function tool definition. Raises BadRequest if it is invalid.
+
+    ``schema`` is the name of the field that contains the parameters' JSON schema.
+    """
     return Tool(
         fields.text("name"),
         fields.text("description", ""),

@@ -189,7 +189,7 @@ class RemoteBackend(Backend):
         return self._authentication.hide(text) if self._authentication else text
 
     async def whole(self, call: Call) -> tuple[Json, Mapping[str, str]]:
-        """Sends a call and returns the response's JSON body and headers."""
+        """Sends a non-streaming request and returns the response's JSON body and headers."""
         response = await self._post(call)
         try:
             return _parse_json_object(await response.read()), response.headers

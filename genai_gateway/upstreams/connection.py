@@ -103,7 +103,7 @@ class HttpUpstream:
                         failure = error
         except TimeoutError:
             raise UpstreamFailed(
-                f"no connection to the upstream within {_CONNECT_TIMEOUT_S:g} s"
+                f"connecting to the upstream timed out after {_CONNECT_TIMEOUT_S:g} s"
             ) from None
         reason = getattr(failure, "strerror", None) or type(failure).__name__
         raise UpstreamFailed(f"no connection to the upstream: {reason}")
@@ -244,7 +244,7 @@ class _Connection(asyncio.Protocol):
         try:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, ValueError):
-            self._fail("the upstream's response is not HTTP")
+            self._fail("the upstream's response is not valid HTTP")
             self.abort()
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -260,7 +260,7 @@ class _Connection(asyncio.Protocol):
             self._fail("the upstream closed the connection before the end of its response")
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Stores one header."""
+        """Stores a response header. Called by the HTTP parser."""
         self.headers[name.decode("latin-1").lower()] = value.decode("latin-1")
 
     def on_headers_complete(self) -> None:

@@ -266,14 +266,15 @@ class _RetryState:
         return [target for target in ready if self.calls[target.name] == min_calls]
 
     def attempt_timeout_s(self, ready: list[Target]) -> float:
-        """Returns each ready target's timeout for a non-streaming response.
+        """Returns the per-target timeout for a non-streaming request, in seconds.
 
-        Such a response shows no progress, so the remaining time is split equally.
+        Progress cannot be observed without a stream, so the remaining time is split equally among
+        the ready targets.
         """
         return self.limit.left_s / len(ready)
 
     def exclude(self, target: Target, error: CannotTranslate) -> None:
-        """Excludes a target whose schema cannot express the request."""
+        """Excludes a target whose API does not support the request."""
         self.never.add(target.name)
         self.last = self.last or error
 
@@ -299,7 +300,9 @@ class _RetryState:
         """Returns the last error, with the attempt count, after all targets have failed."""
         last_error = self.last
         if last_error is None:
-            return UpstreamFailed(f"timed out before any target for {self.route.name} was tried")
+            return UpstreamFailed(
+                f"timed out before any target for model {self.route.name} was tried"
+            )
         if isinstance(last_error, UpstreamFailed) and self.calls.total() > 1:
             message, *rest = last_error.args
             return type(last_error)(f"{message} (after {self.calls.total()} attempts)", *rest)
@@ -349,7 +352,7 @@ async def _read_until_first_token(
 
 
 def _is_content_or_finish(event: Event) -> bool:
-    """Whether an event carries content or finishes a choice."""
+    """Checks whether an event contains content or finishes a choice."""
     return isinstance(event, (*CONTENT, Finished))
 
 
@@ -448,8 +451,8 @@ async def race_with_delay(
 ) -> _T:
     """Races two calls, starting the second after ``after_s`` seconds.
 
-    The slower call is cancelled, or passed to ``drop`` if it finished at the same moment. If the
-    first call fails before the second one starts, or both fail, the first one's error is raised.
+    The slower call is canceled. If it has already finished, its result is passed to ``drop``.
+    Raises the first call's error if both calls fail, or if it fails before the second call starts.
     """
     tasks: list[asyncio.Future[_T]] = [asyncio.ensure_future(first())]
     try:

@@ -38,20 +38,23 @@ def check_response_not_empty(answer: Answer, request: ChatRequest) -> None:
 
 def check_stream_start(events: Iterable[Event], request: ChatRequest) -> None:
     """Raises UnreadableAnswer if a stream unexpectedly finishes before any content."""
-    ended = False
+    has_finished = False
     for event in events:
         if isinstance(event, CONTENT):
             return
-        ended = ended or (isinstance(event, Finished) and event.stop in _NATURAL_STOP_REASONS)
-    if ended and _requires_content(request):
+        has_finished = has_finished or (
+            isinstance(event, Finished) and event.stop in _NATURAL_STOP_REASONS
+        )
+    if has_finished and _requires_content(request):
         raise UnreadableAnswer(EMPTY, retryable=True)
 
 
 def _requires_content(request: ChatRequest) -> bool:
-    """Whether an empty response to this request is an error.
+    """Checks whether an empty response to this request should be treated as an error.
 
-    A prompt may already be complete, a stop sequence may come first, and some models add nothing
-    after a tool result. With ``max_tokens=0``, the provider only reads the prompt.
+    An empty response can be valid: the prompt may need no continuation, the output may start with a
+    stop sequence, and some models generate nothing after a tool result. With ``max_tokens=0``, the
+    provider only processes the prompt.
     """
     if request.schema == OPENAI_COMPLETIONS or request.stop or request.max_tokens == 0:
         return False

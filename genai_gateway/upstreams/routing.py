@@ -31,7 +31,7 @@ class Timeouts:
     total_s: float = 0.0
 
     def total(self, stream: bool = False) -> float:
-        """Returns the total timeout. The default is longer for streams, which show progress."""
+        """Returns the total timeout in seconds. Streaming requests have a longer default."""
         return self.total_s or (3_600.0 if stream else 600.0)
 
 
@@ -166,7 +166,7 @@ def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
     unsupported = frozenset.union(*(target.lacks for target in route.targets)) & capabilities
     if unsupported:
         raise CannotTranslate(
-            f"no target of {route.name} supports {', '.join(sorted(unsupported))}",
+            f"no target for model {route.name} supports {', '.join(sorted(unsupported))}",
             "Change the request, or use another model.",
         )
     min_tokens = min(tokens.values())
