@@ -43,7 +43,7 @@ class LlmMethods(OperationClient):
             days: The number of days to cover, including today.
         """
         if is_duration(as_duration(days)):
-            raise BadInput("days= takes a number, not a duration", "For example, pass days=30.")
+            raise BadInput("days= must be a number, not a duration", "For example, pass days=30.")
         return Listing(self._do(operations.costs, by=by, days=days))
 
     def llm_keys(self) -> Listing[ListedLlmKey]:
@@ -65,7 +65,7 @@ class LlmMethods(OperationClient):
         self._do(operations.revoke_llm_key, key=name)
 
     def prompts(self) -> Listing[ListedPrompt]:
-        """Lists stored prompts with their latest version and its most recent score."""
+        """Lists stored prompts, each with its latest version and evaluation score."""
         return Listing(self._do(operations.list_prompts))
 
     def prompt(self, reference: str) -> PromptVersion:

@@ -55,7 +55,7 @@ class NewLlmKey(BaseModel):
 
 
 class Prompt(BaseModel):
-    """The content of a prompt: model, messages, variables and so on."""
+    """A prompt definition, including its model, messages and variables."""
 
     model_config = ConfigDict(extra="allow")
 
@@ -138,7 +138,7 @@ def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
 
 @operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
 def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
-    """Lists stored prompts with their latest version and its most recent score."""
+    """Lists stored prompts, each with its latest version and evaluation score."""
     from tondo.app.llm.service.assembly import open_prompts, open_runs
 
     store, runs = open_prompts(platform), open_runs(platform)

@@ -1,4 +1,4 @@
-"""``tondo plan, diff, apply, undo``."""
+"""The ``tondo plan``, ``diff``, ``apply`` and ``undo`` commands."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
 _ACTION_SYMBOLS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
 _ACTION_LABELS = {
     "create": "new",
-    "meaning": "new meaning",
-    "text": "new text, same meaning",
-    "delete": "no longer in its project",
+    "meaning": "behavior changed",
+    "text": "edited, behavior unchanged",
+    "delete": "removed from the project",
     "unchanged": "unchanged",
 }
 
@@ -49,8 +49,8 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 
 def plan(paths: Paths, output: OutputOption = Output.table) -> None:
     """Preview the changes that tondo apply would make and their consequences."""
-    planned = current_client().plan(*paths)
-    show_one(planned, output, lambda: format_plan(planned))
+    changes = current_client().plan(*paths)
+    show_one(changes, output, lambda: format_plan(changes))
 
 
 def diff(paths: Paths, output: OutputOption = Output.table) -> None:
@@ -73,8 +73,8 @@ def apply(
         int | None,
         typer.Option(
             metavar="POSITION",
-            help="Fail if the same resources changed since this position, taken from the JSON "
-            "output of plan or diff.",
+            help="Fail if the affected resources have changed since this catalog position "
+            "(from the JSON output of plan or diff).",
         ),
     ] = None,
 ) -> None:
@@ -98,7 +98,9 @@ def undo(
     address: Address,
     to: Annotated[
         int | None,
-        typer.Option(min=1, metavar="GENERATION", help="Defaults to the previous generation."),
+        typer.Option(
+            min=1, metavar="GENERATION", help="The generation to restore (default: previous)."
+        ),
     ] = None,
     reason: Annotated[str, typer.Option(help="A reason to record in the audit log.")] = "",
     yes: YesOption = False,
@@ -159,8 +161,8 @@ def _format_heading(change: ResourceAction) -> str:
 
 _COUNT_LABELS = {
     "create": "to create",
-    "meaning": "with a new meaning",
-    "text": "with new text",
+    "meaning": "with behavior changes",
+    "text": "with text-only changes",
     "delete": "to delete",
     "unchanged": "unchanged",
 }
@@ -175,6 +177,9 @@ def parse_address(parts: Sequence[str]) -> tuple[str, str]:
     text = "/".join(parts)
     kind, slash, name = text.partition("/")
     if not (slash and kind and name) or name.count("/") > 1:
-        raise Usage(f"{text!r} is not KIND/NAME", "Use a value such as Deployment/arrival_delay.")
+        raise Usage(
+            f"invalid resource {text!r}: expected KIND/NAME",
+            "Use a value such as Deployment/arrival_delay.",
+        )
     with usage():
         return parse_kind(kind), name

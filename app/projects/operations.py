@@ -41,7 +41,9 @@ class Wanted(BaseModel):
 
     resources: Annotated[
         list[Any],
-        Field(max_length=20_000, description="Documents as printed by tondo get -o json."),
+        Field(
+            max_length=20_000, description="Resource documents, as printed by tondo get -o json."
+        ),
     ]
     whole: Annotated[
         list[str], Field(description="Projects sent in full; their unlisted resources are deleted.")
@@ -66,7 +68,7 @@ class Application(Wanted):
 
 
 class Undoing(BaseModel):
-    """A request to restore a generation, by default the previous one."""
+    """A request to roll a resource back to an earlier generation (default: the previous one)."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -128,13 +130,13 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
     ]
 
 
-def _parse_resources(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
+def _parse_resources(platform: Platform, who: Identity, request: Wanted) -> list[Resource]:
     """Parses and validates the requested resources, attaching any known local source paths.
 
     A plan reveals nothing about projects that the caller cannot access.
     """
-    resources = resolve_resources(platform, who, wanted.resources)
-    _require_project_resources(wanted.whole, resources)
+    resources = resolve_resources(platform, who, request.resources)
+    _require_project_resources(request.whole, resources)
     check(platform, resources)
     return resources
 
@@ -144,12 +146,14 @@ def _as_caller(platform: Platform, who: Identity) -> Platform:
     return replace(platform, identity=who)
 
 
-def _require_project_resources(whole: Sequence[str], resources: Sequence[Resource]) -> None:
-    for project in whole:
+def _require_project_resources(
+    complete_projects: Sequence[str], resources: Sequence[Resource]
+) -> None:
+    for project in complete_projects:
         if not any(each.address == f"Project/{project}" for each in resources):
             raise BadInput(
-                f"project {project} is listed in whole, but its Project resource is missing",
-                f"Add Project/{project}, or remove the project from the whole field.",
+                f"project {project} is listed in the `whole` field but has no Project resource",
+                f"Add Project/{project}, or remove the project from the `whole` field.",
             )
 
 

@@ -1,4 +1,4 @@
-"""Records the definitions that user code creates, so that discarded ones can be reported."""
+"""Records the definitions that user code creates, in order to report unused definitions."""
 
 from __future__ import annotations
 

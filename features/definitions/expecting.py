@@ -51,7 +51,7 @@ class Expect(ByValue):
             check_type("expect=", f"rows[{name!r}]", condition, Expr)
             if uses_query_time(condition):
                 raise DefinitionError(
-                    f"expect=: {name!r} depends on the request time",
+                    f"expect=: rule {name!r} must not depend on the request time",
                     "Compare with a column instead.",
                 )
         set_fields(self, fresh=validate_duration("expect=", "fresh", self.fresh, least=1))
@@ -68,14 +68,16 @@ class Expect(ByValue):
             or not 0 <= self.daily[0] <= self.daily[1]
         ):
             raise DefinitionError(
-                f"expect=: {self.daily} is not a range", "Use daily=(1_000, 50_000)."
+                f"expect=: {self.daily} is not a valid (min, max) range",
+                "For example, use daily=(1_000, 50_000).",
             )
         set_fields(self, rows=FrozenMap(self.rows))
         if self.unique is not None:
             names = as_name_tuple(self.unique)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
-                    "expect=: unique= is empty or has a duplicate column", "List each column once."
+                    "expect=: unique= must list one or more distinct columns",
+                    "List each column once.",
                 )
             set_fields(self, unique=names)
 
@@ -84,7 +86,8 @@ class Expect(ByValue):
         for name in self.unique or ():
             if name in columns and (columns[name] == "float" or "<" in columns[name]):
                 raise DefinitionError(
-                    f"source {source!r}: unique= cannot compare {name!r} of type {columns[name]}",
+                    f"source {source!r}: unique= does not support column {name!r} "
+                    f"of type {columns[name]}",
                     "Use int, str, bool or time columns.",
                 )
         for name, condition in self.rows.items():
@@ -92,7 +95,7 @@ class Expect(ByValue):
                 dtype = infer(Units(columns).convert(condition), columns)
             if dtype != "bool":
                 raise DefinitionError(
-                    f"source {source!r}: {name!r} is of type {dtype}, not a condition",
+                    f"source {source!r}: rule {name!r} must be a boolean expression, got {dtype}",
                     "Compare the value, as in col('amount') > 0.",
                 )
 

@@ -28,10 +28,12 @@ def check_fact_view(
     view: str, source: str, aggregations: Mapping[str, Aggregation], ttl: int | None
 ) -> None:
     """Raises DefinitionError if an aggregation or the TTL requires event times."""
-    problem = f"has no event_time=, so its rows are facts that hold until they change, and {view}"
+    problem = f"has no event_time=, so {view}"
     hint = f"Set event_time= to the time column of {source!r}, or use last()."
     for name, aggregation in aggregations.items():
         if aggregation.window is not None or aggregation.kind not in _FACT_AGGREGATIONS:
-            raise DefinitionError(f"source {source!r} {problem}:{name} counts events", hint)
+            raise DefinitionError(
+                f"source {source!r} {problem}:{name} cannot aggregate its events", hint
+            )
     if ttl is not None:
-        raise DefinitionError(f"source {source!r} {problem} has ttl=", "Remove ttl=.")
+        raise DefinitionError(f"source {source!r} {problem} cannot use ttl=", "Remove ttl=.")

@@ -34,7 +34,7 @@ def matches_fingerprint(view: FeatureView | RequestView, fingerprint: str) -> bo
 
 
 def covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
-    """Whether ``wide`` computes every output of ``narrow`` in the same way."""
+    """Checks whether plan ``wide`` computes all of plan ``narrow``'s outputs identically."""
     return _plan_signature(narrow) <= _plan_signature(wide)
 
 

@@ -28,7 +28,7 @@ def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole,
     for join in joins:
         if not isinstance(join, FeatureView | ViewRole):
             raise DefinitionError(
-                f"{context}: joins= contains a {type(join).__name__}",
+                f"{context}: joins= must contain feature views, got {type(join).__name__}",
                 "Use feature views, such as joins=[prices].",
             )
         roles.append(join if isinstance(join, ViewRole) else ViewRole(join, short_name(join.name)))
@@ -36,18 +36,19 @@ def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole,
     for name in names:
         if names.count(name) > 1:
             raise DefinitionError(
-                f"{context}: joins= has {name!r} twice", f"Rename one of them with {name}.as_('…')."
+                f"{context}: joins= lists view {name!r} twice",
+                f"Rename one of them with {name}.as_('…').",
             )
     for join in roles:
         if join.view.source.joins:
             raise DefinitionError(
-                f"{context}: {join.view.name!r} is itself computed from joined rows",
+                f"{context}: cannot join view {join.view.name!r}: nested joins are not supported",
                 "Join a view whose source has no joins=.",
             )
         if not _has_enough_retention(join.view, keep):
             raise DefinitionError(
-                f"{context}: {join.view.source.name!r} deletes events that older rows "
-                "are joined with",
+                f"{context}: joined source {join.view.source.name!r} does not retain events long "
+                "enough for this source's oldest rows",
                 "Set this source's keep= to at most that source's keep= minus the view's longest "
                 "window.",
             )
@@ -87,8 +88,8 @@ def check_keys(source: Source, columns: Mapping[str, DType]) -> None:
             if actual != dtype:
                 hint = did_you_mean(column, columns, "columns")
                 raise DefinitionError(
-                    f"{context}: to join {join.view.name!r} its rows need {column}: {dtype}, but "
-                    f"have {actual or 'no such column'}",
+                    f"{context}: joining view {join.view.name!r} requires column "
+                    f"{column}: {dtype}, but the source has {actual or 'no such column'}",
                     hint if actual is None else "Use the type that the entity declares.",
                 )
     for name in source.joined:

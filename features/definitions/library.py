@@ -166,7 +166,7 @@ class Library:
         if (FeatureService, name) not in self._definitions and self._is_view_name(name):
             raise NotFound(
                 f"{name!r} is a view, not a feature service",
-                f"Write {name}:* for all its features.",
+                f"Use {name}:* to select all its features.",
             )
         return self._get(FeatureService, name)
 
@@ -199,7 +199,7 @@ class Library:
                 return version
         fingerprints = ", ".join(version.fingerprint for version in versions)
         raise NotFound(
-            f"{name}@{fingerprint} not found", f"Known fingerprints of {name}: {fingerprints}."
+            f"view {name}@{fingerprint} not found", f"Known fingerprints of {name}: {fingerprints}."
         )
 
     def entities(self) -> list[Entity]:

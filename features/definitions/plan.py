@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class OutputFeature(ByValue):
-    """One column of the result, named ``view__feature`` (or ``role__feature``)."""
+    """An output column of a plan, named ``view__feature`` or ``role__feature``."""
 
     column: str
     view: str
@@ -30,7 +30,7 @@ class OutputFeature(ByValue):
 
     @property
     def ref(self) -> str:
-        """The reference ``view:feature``."""
+        """The feature's reference string, in the form ``view:feature``."""
         return f"{self.view}:{self.feature}"
 
 
@@ -133,7 +133,7 @@ class ServicePlan(Computed):
 
 
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
-    """Narrows a plan to these output columns, with the same required keys and request fields."""
+    """Returns a plan with only the given output columns. Its required inputs are unchanged."""
     outputs = tuple(output for output in plan.outputs if output.column in columns)
     needed = {output.ref for output in outputs}
     requests: list[RequestPlan] = []

@@ -109,7 +109,7 @@ class ServiceMembers:
         existing = self.by_role.setdefault(role, member)
         if existing != member:
             raise DefinitionError(
-                f"{self._context}: {role!r} is the name of two different views",
+                f"{self._context}: name {role!r} is used by two different views",
                 "Use as_() to assign a different role to one of them.",
             )
         return existing
@@ -126,7 +126,7 @@ class ServiceMembers:
     def _parse_ref(self, text: str) -> tuple[str, tuple[str, ...]]:
         name, colon, feature = text.partition(":")
         if not (name and colon and feature):
-            raise BadInput(f"{text!r} is not a feature reference", "Write view:feature or view:*.")
+            raise BadInput(f"{text!r} is not a feature reference", "Use view:feature or view:*.")
         role, member = self._find(name)
         if feature == "*":
             return role, tuple(_features(member))
@@ -136,7 +136,7 @@ class ServiceMembers:
     def _check_feature(self, role: str, member: Member, feature: str) -> None:
         if feature not in _features(member):
             hint = did_you_mean(feature, _features(member), "features")
-            raise NotFound(f"{role} has no feature {feature!r}", hint)
+            raise NotFound(f"view {role} has no feature {feature!r}", hint)
 
     def _find(self, address: str) -> tuple[str, Member]:
         """Looks up the role and view for ``name`` or ``name@fingerprint``."""
@@ -221,7 +221,7 @@ class ServiceMembers:
 
 
 def _with_role(member: FeatureView | ViewRole | RequestView) -> tuple[str, Member]:
-    """Returns a member with its role, which defaults to its name without the project prefix."""
+    """Pairs a service's view with its role name, by default the unqualified view name."""
     if isinstance(member, ViewRole):
         return member.role, member
     role = short_name(member.name)
@@ -269,7 +269,7 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
 
 
 def _collect_quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
-    """Returns the quantity that each feature measures, by ``role:feature``."""
+    """Returns each feature's inferred unit information, keyed by ``role:feature``."""
     quantities: dict[str, Quantity] = {}
     for plan in views:
         features = feature_quantities(plan.view)
@@ -321,7 +321,7 @@ def _role(ref: str) -> str:
 
 
 def _validate_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> FrozenMap[Any]:
-    context = f"service {service.name!r}: default of"
+    context = f"service {service.name!r}: default for"
     for ref in service.defaults:
         if ref not in dtypes:
             raise DefinitionError(
@@ -352,6 +352,7 @@ def _check_columns(
     for name, dtype in chain(*keys, *fields):
         if dtypes.setdefault(name, dtype) != dtype:
             raise DefinitionError(
-                f"service {service!r} needs {name!r} both as {dtypes[name]} and as {dtype}",
+                f"service {service!r} has conflicting types for field {name!r}: "
+                f"{dtypes[name]} and {dtype}",
                 "Rename the request field, or give the view a role with as_().",
             )

@@ -57,7 +57,7 @@ def from_data(data: Any) -> Any:
         parts = {name: data[name] for name in form.fields if name in data}  # old data lacks some
         return form.make(**{name: _decode_field(name, part, form) for name, part in parts.items()})
     except (KeyError, TypeError) as error:
-        raise DamagedData(f"the data is not a stored definition: {error}") from error
+        raise DamagedData(f"cannot deserialize the stored definition: {error}") from error
 
 
 def canonical(data: Any) -> bytes:

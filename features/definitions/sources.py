@@ -89,15 +89,16 @@ class Entity(ByValue):
             )
         if len(self.keys) != len(self.types):
             raise DefinitionError(
-                f"{context} has {len(self.keys)} key columns and {len(self.types)} types",
+                f"{context} has {len(self.keys)} key columns but {len(self.types)} types",
                 "Pass one type for each key column.",
             )
         if "float" in self.types:
             raise DefinitionError(
-                f"{context} has a float key", "Use an int or str key, since NaN never matches."
+                f"{context} cannot have a float key",
+                "Use an int or str key, since NaN never matches.",
             )
         if any("<" in dtype for dtype in self.types):
-            raise DefinitionError(f"{context} has a list as its key", "Use a scalar type.")
+            raise DefinitionError(f"{context} cannot have a list as its key", "Use a scalar type.")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -117,7 +118,7 @@ class Source(ByValue):
         sequence: A column that breaks ties between events with equal timestamps.
         event_id: The column or columns that identify an event. Duplicates count once.
         lateness: An event is late if ``available_at - event_time`` exceeds this duration (µs).
-        before_image: A bool column that is true for a row that cancels an earlier row, that is,
+        before_image: A bool column that is true for a row that retracts an earlier row, that is,
             the old row of an update or delete.
         keep: How long the lake retains rows after their event time (µs). None means forever.
         times: The time zone of naive timestamps, such as ``"Europe/Berlin"``.
@@ -171,7 +172,7 @@ class Source(ByValue):
             value = getattr(self, option)
             if isinstance(value, list | set | dict | Expr) or is_array_like(value):
                 raise DefinitionError(
-                    f"source {self.name!r}: {option}= takes the name of one column",
+                    f"source {self.name!r}: {option}= must be a single column name",
                     f"Use {option}='some_column'.",
                 )
         if is_array_like(self.joins):
@@ -186,7 +187,7 @@ class Source(ByValue):
         check_strings(f"source {self.name!r}", description=self.description, owner=self.owner)
         if type(self.partitions) is not int or self.partitions < 1:
             raise DefinitionError(
-                f"source {self.name!r}: cannot have {self.partitions!r} partitions",
+                f"source {self.name!r}: invalid partition count {self.partitions!r}",
                 "Set partitions= to a positive integer.",
             )
         if self.event_time in ("", HELD_SINCE):
@@ -222,7 +223,7 @@ class Source(ByValue):
             for name in getattr(self, option) or ():
                 if isinstance(self.schema, Mapping) and name not in self.schema:
                     raise DefinitionError(
-                        f"{context}: {option}= names {name!r}, which is not in its schema",
+                        f"{context}: column {name!r} in {option}= is not in its schema",
                         did_you_mean(name, map(str, self.schema), "columns"),
                     )
 
@@ -233,11 +234,13 @@ class Source(ByValue):
         context = f"source {self.name!r}"
         check_type(context, "at", self.at, Outside)
         if self.table not in ("", str(self.at)):
-            raise DefinitionError(f"{context} has both table= and at=", "Remove one of them.")
+            raise DefinitionError(
+                f"{context} cannot have both table= and at=", "Remove one of them."
+            )
         for name in ("stream", "keep", "bucket_by"):
             if getattr(self, name) is not None:
                 raise DefinitionError(
-                    f"{context}: {name}= needs a lake table, but {self.at} is read-only",
+                    f"{context}: {name}= requires a lake table, but {self.at} is read-only",
                     f"Remove {name}=, or use a lake table.",
                 )
         set_fields(self, table=str(self.at))
@@ -259,7 +262,7 @@ class Source(ByValue):
             return
         if self.at is not None:
             raise DefinitionError(
-                f"source {self.name!r}: expect= needs a lake table",
+                f"source {self.name!r}: expect= requires a lake table",
                 "Remove expect=, or use a lake table.",
             )
         if not isinstance(self.expect, Expect):
@@ -272,7 +275,7 @@ class Source(ByValue):
         prefix = f"source {self.name!r}: unique= cannot be checked"
         if self.stream is not None:
             raise DefinitionError(
-                f"{prefix} in a stream, whose workers see no other partitions or loaded files",
+                f"{prefix} in a stream, because each worker sees only its own partition",
                 f"Use event_id={self.unique_columns!r}, so that events are deduplicated.",
             )
         if self.has_facts:
@@ -295,9 +298,9 @@ class Source(ByValue):
         joins = validate_joins(self.name, self.joins, self.keep)
         if self.before_image is not None:
             raise DefinitionError(
-                f"source {self.name!r} has joins= and before_image=: a row that cancels an earlier "
-                "one would be joined with newer features, and not cancel them",
-                "Remove one of them.",
+                f"source {self.name!r} cannot combine joins= and before_image=: a retraction would "
+                "be joined with newer feature values than the row it retracts",
+                "Remove joins= or before_image=.",
             )
         set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
 
@@ -305,12 +308,12 @@ class Source(ByValue):
         for name in _EVENT_ONLY_OPTIONS:
             if getattr(self, name) is not None:
                 raise DefinitionError(
-                    f"source {self.name!r} has {name}=, but no event_time=",
+                    f"source {self.name!r}: {name}= requires event_time=",
                     "Set event_time= to the event timestamp column.",
                 )
         if self.available_at not in ("", HELD_SINCE):
             raise DefinitionError(
-                f"source {self.name!r} has available_at=, but no event_time=",
+                f"source {self.name!r}: available_at= requires event_time=",
                 f"Use event_time={self.available_at!r} if the rows are valid from that time.",
             )
         set_fields(self, event_time=HELD_SINCE)
@@ -320,7 +323,7 @@ class Source(ByValue):
             names = as_name_tuple(self.event_id)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
-                    f"source {self.name!r}: event_id= is empty or has a duplicate column",
+                    f"source {self.name!r}: event_id= must list one or more distinct columns",
                     "List each id column once.",
                 )
             set_fields(self, event_id=names if len(names) > 1 else names[0])
@@ -328,14 +331,14 @@ class Source(ByValue):
     def _check_times(self) -> None:
         if self.stream is not None and self.available_at == self.event_time:
             raise DefinitionError(
-                f"source {self.name!r} is streamed: {self.event_time!r} cannot also hold the time"
-                " at which an event became known",
+                f"streaming source {self.name!r} cannot use column {self.event_time!r} for both "
+                "event_time= and available_at=",
                 "Remove available_at=, or set it to another time column.",
             )
         if self.before_image is not None and self.lateness is not None:
             raise DefinitionError(
-                f"source {self.name!r}: lateness= could drop the before-image that cancels an old "
-                "row, and the row would stay",
+                f"source {self.name!r} cannot combine lateness= and before_image=: dropping a late "
+                "before-image would leave the old row in place",
                 "Remove lateness= or before_image=.",
             )
 
@@ -357,24 +360,25 @@ class Source(ByValue):
         for name in (self.event_time, self.available_at):
             if name not in times:
                 raise DefinitionError(
-                    f"{context}: {name!r} is not a time column of its schema",
+                    f"{context}: {name!r} is not a time column in its schema",
                     did_you_mean(name, times, "time columns"),
                 )
         if self.before_image is not None and columns.get(self.before_image, "bool") != "bool":
             raise DefinitionError(
-                f"{context}: {self.before_image!r} is of type {columns[self.before_image]}",
-                "Use a bool column that is true for rows that cancel an earlier one.",
+                f"{context}: before_image= column {self.before_image!r} must be of type bool, "
+                f"got {columns[self.before_image]}",
+                "Use a bool column that is true for rows that retract an earlier row.",
             )
         for name in self.named_columns:
             if name not in columns:
                 raise DefinitionError(
-                    f"{context}: {name!r} is not in its schema",
+                    f"{context}: column {name!r} is not in its schema",
                     did_you_mean(name, columns, "columns"),
                 )
         for part in (self.sequence, *self.id_columns):
             if part is not None and (columns[part] == "float" or "<" in columns[part]):
                 raise DefinitionError(
-                    f"{context}: {part!r} is of type {columns[part]}, which can neither order nor"
+                    f"{context}: column {part!r} of type {columns[part]} cannot be used to order or"
                     " identify events",
                     "Use an int or str column.",
                 )
@@ -384,7 +388,7 @@ class Source(ByValue):
             check_keys(self, columns)
 
     def unexpected(self, columns: Mapping[str, pa.Array]) -> dict[int, str]:
-        """Returns the reason for each row that violates ``expect``, by row index."""
+        """Checks rows against ``expect`` and returns violation messages keyed by row index."""
         expect = self.expect
         return expect.reasons(columns, self.columns) if isinstance(expect, Expect) else {}
 
@@ -433,11 +437,11 @@ class Source(ByValue):
 
     @property
     def columns(self) -> dict[str, DType]:
-        """The columns with their types. Raises DefinitionError while the schema is unknown."""
+        """The column types by name. Raises DefinitionError if the schema is not yet known."""
         if self.schema is None:
-            advice = f"or ingest {self.table!r} first" if self.at is None else "as plan suggests"
+            hint = f"or ingest {self.table!r} first" if self.at is None else "as plan suggests"
             raise DefinitionError(
-                f"source {self.name!r} has no schema", f"Declare schema={{…}}, {advice}."
+                f"source {self.name!r} has no schema", f"Declare schema={{…}}, {hint}."
             )
         return dict(self.schema)
 

@@ -52,7 +52,7 @@ class Subject:
         return replace(self.within([*self.columns, *zip(features)]), text_only=string_columns)
 
     def with_known_rows(self, rows: Iterable[pa.Table]) -> Subject:
-        """Returns a copy that also matches rows equal to these rows."""
+        """Returns a copy that also matches any row identical to one of the given rows."""
         return replace(self, known_rows=tuple(table for table in rows if table.num_rows))
 
     @property
@@ -65,16 +65,16 @@ class Subject:
     def key(self) -> bytes:
         """The key in the stores' binary encoding."""
         key = key_bytes(self.values)
-        assert key is not None, "a subject's key has no null part"
+        assert key is not None, "an entity key must not contain nulls"
         return key
 
     def values_as(self, kinds: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
-        """Converts the key to these Arrow types, such as "7" to 7. Returns None if it cannot."""
+        """Casts the key to the given Arrow types (e.g. "7" to 7), or returns None on failure."""
         values = tuple(map(_convert_key_part, self.values, self.entity.types, kinds))
         return None if None in values else values
 
     def keys_by_columns(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
-        """Maps each group of key columns in a schema to the key, converted to their types."""
+        """Returns the key values for each set of key columns, cast to the schema's types."""
         present = (names for names in self.columns if set(names) <= set(schema.names))
         numbers = {f.name for f in schema if f.name in self.text_only and _is_number(f.type)}
         present = (names for names in present if numbers.isdisjoint(names))

@@ -120,7 +120,7 @@ class FeatureView(Computed):
         external = [operand[1:] for operand in feature.names() if ":" in operand]
         if external:
             raise DefinitionError(
-                f"{self.name}:{name} refers to {external[0]!r} of another view",
+                f"feature {self.name}:{name} cannot reference {external[0]!r} from another view",
                 "Use a RequestView to combine features from different views.",
             )
 
@@ -131,8 +131,8 @@ class FeatureView(Computed):
         max_hop = default_hop(min(windows))
         if self.hop > max_hop:
             raise DefinitionError(
-                f"view {self.name!r}: a hop of {duration(self.hop)} exceeds the default hop, "
-                f"{duration(max_hop)}, of its shortest window, {duration(min(windows))}",
+                f"view {self.name!r}: a hop of {duration(self.hop)} exceeds the maximum of "
+                f"{duration(max_hop)} for its shortest window ({duration(min(windows))})",
                 f"Use at most {duration(max_hop)}, or remove hop=.",
             )
 
@@ -145,8 +145,8 @@ class FeatureView(Computed):
             window = aggregation.window
             if window is None or window + hop_of(window, self.hop) > keep:
                 raise DefinitionError(
-                    f"{self.name}:{name} counts events that the source {self.source.name!r} no "
-                    "longer retains",
+                    f"feature {self.name}:{name} requires more history than source "
+                    f"{self.source.name!r} retains",
                     "Use a window at least one hop shorter than keep=, or remove keep=.",
                 )
 
@@ -183,8 +183,8 @@ class FeatureView(Computed):
             actual = columns.get(key)
             if actual != dtype:
                 raise DefinitionError(
-                    f"view {self.name!r}: the entity {self.entity.name!r} needs {key}: {dtype}, "
-                    f"but the source {self.source.name!r} has {actual or 'no such column'}",
+                    f"view {self.name!r}: entity {self.entity.name!r} requires {key}: {dtype}, "
+                    f"but source {self.source.name!r} has {actual or 'no such column'}",
                     f"Declare the entity with type={actual}, or correct the source's schema."
                     if actual
                     else did_you_mean(key, columns, "columns"),
@@ -193,7 +193,7 @@ class FeatureView(Computed):
     def columns_read(
         self, aggregations: Mapping[str, Aggregation] | None = None
     ) -> tuple[str, ...]:
-        """Returns the distinct source columns that these aggregations (by default, all) need."""
+        """Returns the source columns read by ``aggregations`` (default: all aggregations)."""
         source = self.source
         names = [*self.entity.keys, source.event_time, source.available_at]
         parts = (source.sequence, *source.id_columns, source.before_image)
@@ -235,7 +235,7 @@ def source_units(source: Source) -> Units:
 
 
 def feature_quantities(view: FeatureView) -> dict[str, Quantity]:
-    """Returns the quantity that each feature measures. The view's source must have a schema."""
+    """Returns each feature's inferred unit information. The source must have a schema."""
     units = source_units(view.source)
     units.convert_all(view.name, view.features, view.evaluation_order())
     return units.features
@@ -251,7 +251,7 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
             reject_incomplete_when(feature)
         if not isinstance(feature, (Aggregation, Expr)):
             raise DefinitionError(
-                f"{view}:{name} is a {type(feature).__name__}",
+                f"feature {view}:{name} has unsupported type {type(feature).__name__}",
                 "Use an aggregation such as mean(col('x')), or an expression with ref('…').",
             )
         for expr in feature.expressions() if isinstance(feature, Aggregation) else (feature,):
@@ -330,13 +330,13 @@ class RequestView(Computed):
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
             raise DefinitionError(
-                f"{self.name}:{name} is an aggregation, but a request has no history",
-                "Move it to a FeatureView.",
+                f"feature {self.name}:{name}: request views do not support aggregations",
+                "Move the feature to a FeatureView.",
             )
         for column in (operand for operand in feature.names() if not operand.startswith("@")):
             if column not in self.request:
                 raise DefinitionError(
-                    f"{self.name}:{name} reads {column!r}, which is not a field of the request",
+                    f"feature {self.name}:{name} references unknown request field {column!r}",
                     did_you_mean(column, self.request, "fields"),
                 )
 
@@ -418,15 +418,15 @@ class FeatureService(ByValue):
 def _validate_default(context: str, ref: str, value: Any) -> Any:
     """Validates a default. Durations are rejected unless the feature's name indicates µs."""
     check_type(context, "a key of defaults", ref, str)
-    if (length := as_duration(value)) is value:
+    if (duration_us := as_duration(value)) is value:
         return plain(value)  # a plan warns if it looks like a duration in the wrong unit
     if not says_microseconds(str(ref)):
         raise DefinitionError(
-            f"{context}: the default of {ref} is a duration, but features are plain numbers",
+            f"{context}: the default for {ref} must be a plain number, not a duration",
             "Convert it to the feature's unit. Time differences are in seconds, as in "
             "days(7) / seconds(1).",
         )
-    return plain(length)
+    return plain(duration_us)
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService

@@ -27,7 +27,7 @@ MAX_HISTOGRAM = 1_000
 
 _OPERATOR_ERROR = (
     "aggregations do not support operators",
-    "Add each one to features={…}, then combine them in a derived feature: ref('a') - ref('b').",
+    "Name each aggregation in features={…}, then combine them, as in ref('a') - ref('b').",
 )
 _METHOD_HINTS = {
     "alias": "A feature is named by its key in features={…}.",
@@ -56,8 +56,10 @@ class Aggregation(ByValue, SuggestsMethods):
     _noun = "an aggregation"
 
     def _hints(self) -> Mapping[str, str]:
-        derive = "Name the aggregation in features={{…}}, then add a feature ref('name').{}(…)."
-        return {name: derive.format(name) for name in method_names(Expr)} | _METHOD_HINTS
+        hint_template = (
+            "Name the aggregation in features={{…}}, then add a feature ref('name').{}(…)."
+        )
+        return {name: hint_template.format(name) for name in method_names(Expr)} | _METHOD_HINTS
 
     def over(self, window: int | timedelta) -> Aggregation:
         """Returns a copy that aggregates over a sliding window, replacing any existing window.
@@ -77,10 +79,12 @@ class Aggregation(ByValue, SuggestsMethods):
             condition: A boolean expression. Null is treated as false.
         """
         if more:
-            raise DefinitionError("where() takes one condition", "Write where((…) & (…)).")
+            raise DefinitionError(
+                "where() takes one condition", "Combine conditions: where((…) & (…))."
+            )
         if not isinstance(condition, Expr):
             raise DefinitionError(
-                f"where({condition!r}) is not an expression", "Write where(col('x') > 0)."
+                f"where({condition!r}) requires an expression", "For example: where(col('x') > 0)."
             )
         combined = condition if self.condition is None else self.condition & condition
         return replace(self, condition=combined)
@@ -88,7 +92,9 @@ class Aggregation(ByValue, SuggestsMethods):
     def by(self, column: str, *more: Never) -> Aggregation:
         """Groups the events by a column; the result is a map with one value for each group."""
         if not isinstance(column, str):
-            raise DefinitionError(f"by({column!r}) needs a column name", "Write by('origin').")
+            raise DefinitionError(
+                f"by({column!r}) requires a column name", "For example: by('origin')."
+            )
         if self.group is not None:
             raise DefinitionError(
                 f"{self.kind}() is already grouped by {self.group!r}",
@@ -108,9 +114,9 @@ class Aggregation(ByValue, SuggestsMethods):
     def __bool__(self) -> bool:
         # Raising would break `if aggregation:`, which is a valid test for None.
         warnings.warn(
-            f"{self.kind}() is always true in Python, so `or`, `and` and `if` do not see its "
+            f"{self.kind}() is always true in Python, so `or`, `and` and `if` ignore its "
             "value. To replace null, add a feature ref('name').fill_null(0). To test for None, "
-            "write `is None`.",
+            "use `is None`.",
             stacklevel=2,
         )
         return True
@@ -128,18 +134,20 @@ class Aggregation(ByValue, SuggestsMethods):
 def _aggregate(kind: str, value: Any, **options: Any) -> Aggregation:
     if isinstance(value, str):
         raise DefinitionError(
-            f"{kind}({value!r}) aggregates a string, not a column", f"Write {kind}(col({value!r}))."
+            f"{kind}({value!r}) requires a column expression, not a string",
+            f"Use {kind}(col({value!r})).",
         )
     if isinstance(value, Aggregation):
         raise DefinitionError(
-            f"{kind}({value.kind}(…)) aggregates an aggregation", "Aggregate a column: col('…')."
+            f"{kind}({value.kind}(…)): aggregations cannot be nested",
+            "Aggregate a column: col('…').",
         )
     return Aggregation(kind, wrap(value), **options)
 
 
 def _validate_k(kind: str, k: int) -> int:
     if type(k) is not int or k < 1:
-        raise DefinitionError(f"{kind}(k={k!r}) needs a positive integer", "Use k >= 1.")
+        raise DefinitionError(f"{kind}(k={k!r}): k must be a positive integer", "Use k >= 1.")
     return k
 
 
@@ -168,12 +176,12 @@ def mean(value: Any) -> Aggregation:
 
 
 def min(value: Any) -> Aggregation:
-    """The smallest non-null value."""
+    """Computes the minimum of an expression's non-null values."""
     return _aggregate("min", value)
 
 
 def max(value: Any) -> Aggregation:
-    """The largest non-null value."""
+    """Computes the maximum of an expression's non-null values."""
     return _aggregate("max", value)
 
 
@@ -235,7 +243,7 @@ def approx_distinct(value: Any) -> Aggregation:
 
 
 def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
-    """Approximate nearest-rank quantiles, with a relative error of at most 1%.
+    """Estimates nearest-rank quantiles, with a relative error of at most 1%.
 
     Args:
         value: A numeric expression.
@@ -244,7 +252,7 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
     has_items = isinstance(quantiles, (list, tuple)) and len(quantiles) > 0
     if not has_items or not all(type(q) in (int, float) and 0 <= q <= 1 for q in quantiles):
         raise DefinitionError(
-            f"approx_quantiles(…, {quantiles!r}) needs a list of numbers from 0 to 1",
+            f"approx_quantiles(…, {quantiles!r}) requires a list of numbers from 0 to 1",
             "Pass a list such as [0.5, 0.9].",
         )
     return _aggregate("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
@@ -273,7 +281,9 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     """
     check_parts(aggregation)
     if aggregation.condition is not None and infer(aggregation.condition, schema) != "bool":
-        raise DefinitionError("where() needs a condition", "Pass a comparison like col('x') > 0.")
+        raise DefinitionError(
+            "where() requires a boolean condition", "Pass a comparison like col('x') > 0."
+        )
     if aggregation.group is not None:
         _check_group(aggregation.group, schema)
     return _infer_value_dtype(aggregation, schema)
@@ -300,7 +310,7 @@ def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) ->
     allowed = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
     if aggregation.kind in NUMERIC and dtype not in allowed:
         raise DefinitionError(
-            f"{aggregation.kind} does not accept the type {dtype}", "Cast it to int or float."
+            f"{aggregation.kind} does not support type {dtype}", "Cast the input to int or float."
         )
     return dtype
 
@@ -309,12 +319,13 @@ def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
     kind = aggregation.kind
     if not is_list(dtype) or kind not in LIST_AGGREGATIONS:
         raise DefinitionError(
-            f"{kind} does not accept the type {dtype}",
+            f"{kind} does not support type {dtype}",
             "Aggregate scalar values. Lists of scalars support only first, last and count.",
         )
     if aggregation.k is not None:
         raise DefinitionError(
-            f"{kind}(…, k={aggregation.k}) of {dtype} would be a list of lists",
+            f"{kind}(…, k={aggregation.k}) does not support {dtype}: "
+            "it would return a list of lists",
             f"Remove k=, so that {kind}(…) returns a single list.",
         )
 
@@ -339,9 +350,9 @@ def _ungrouped_dtype(aggregation: Aggregation, value: DType) -> DType:
 
 
 def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:
-    """Raises DefinitionError for aggregations that would be wrong after an event is canceled."""
+    """Raises DefinitionError if an aggregation does not support retracting events."""
     for name, aggregation in aggregations.items():
-        prefix = f"{view}:{name}: the source can cancel rows (before_image=), but"
+        prefix = f"{view}:{name}: the source can retract rows (before_image=), but"
         if aggregation.kind not in REVERSIBLE:
             raise DefinitionError(
                 f"{prefix} {aggregation.kind} cannot be reversed",
@@ -349,12 +360,12 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
             )
         if aggregation.group is not None:
             raise DefinitionError(
-                f"{prefix} a map would keep empty groups",
+                f"{prefix} grouped aggregations cannot remove empty groups",
                 "Define a separate feature with where(…) for each group you need.",
             )
         if ttl is not None and aggregation.window is None:
             raise DefinitionError(
-                f"{prefix} the age of the newest remaining event is then unknown",
+                f"{prefix} ttl= cannot track the newest event after a retraction",
                 "Add a window to the feature, or remove ttl=.",
             )
 
@@ -363,6 +374,6 @@ def check_infallible(aggregation: Aggregation, schema: Mapping[str, DType]) -> N
     """Rejects expressions that can fail, because a before-image cannot undo an error."""
     if any(can_fail(annotate_types(part, schema)) for part in aggregation.expressions()):
         raise DefinitionError(
-            "this expression can fail, which a source with before_image= could not reverse",
+            "sources with before_image= do not support aggregating expressions that can fail",
             "Use float arithmetic, or move the calculation to a derived feature.",
         )

@@ -283,7 +283,7 @@ def _null_on_zero_divisor(ufunc: Callable[..., Any]) -> _Kernel:
 
 
 def _fail_on_int_min(ufunc: Callable[..., Any]) -> _Kernel:
-    """Wraps a ufunc to flag the minimum int64, which has no positive counterpart, as an error."""
+    """Wraps a ufunc to report an overflow error for the minimum int64 value."""
     return lambda a: (ufunc(a), None, a == np.iinfo(np.int64).min)
 
 

@@ -24,9 +24,9 @@ def check_size(context: str, expr: Expr) -> None:
             break
     if level:
         raise DefinitionError(
-            f"{context} is more than {MAX_EXPR_DEPTH} operations deep, or has more than "
-            f"{MAX_EXPR_NODES}",
-            "Move parts of it to separate features, and use them with ref('…').",
+            f"{context} is too complex: expressions are limited to {MAX_EXPR_DEPTH} levels of "
+            f"nesting and {MAX_EXPR_NODES} operations",
+            "Split the expression into separate features, and reference them with ref('…').",
         )
 
 
@@ -65,7 +65,7 @@ def _visit(
         return
     if name not in derived:
         raise DefinitionError(
-            f"{view}:{path[-2]} refers to {name!r}, which the view does not have",
+            f"{view}:{path[-2]} references unknown feature {name!r}",
             did_you_mean(name, (*derived, *aggregated), "features"),
         )
     for dependency in read_features(derived[name]):

@@ -46,7 +46,7 @@ _REFLECTED_METHODS: dict[np.ufunc, str] = {
 
 _AGGREGATIONS = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
 _METHOD_HINTS = {
-    **{name: f"It is a function: write {name}(col('x'))." for name in _AGGREGATIONS},
+    **{name: f"Call it as a function: {name}(col('x'))." for name in _AGGREGATIONS},
     **dict.fromkeys(
         ("over", "where", "by"), "Aggregate first, as in sum(col('x')).over(days(7)).where(…)."
     ),
@@ -56,8 +56,8 @@ _METHOD_HINTS = {
     "alias": "A feature is named by its key in features={…}.",
     "astype": "Use cast(), as in cast(float).",
     "between": "Write (col('x') >= low) & (col('x') <= high).",
-    "round": "Use floor() or ceil(). For one decimal, write (col('x') * 10 + 0.5).floor() / 10.",
-    "total_seconds": "A difference of times is in seconds already. Divide others by seconds(1).",
+    "round": "Use floor() or ceil(). For one decimal place: (col('x') * 10 + 0.5).floor() / 10.",
+    "total_seconds": "Time differences are already in seconds. Divide durations by seconds(1).",
 }
 _INCOMPLETE_WHEN_ERROR = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
 
@@ -114,7 +114,7 @@ class Expr(SuggestsMethods):
             result: Expr = getattr(self, _REFLECTED_METHODS[ufunc])(left)
             return result
         raise DefinitionError(
-            f"expressions do not support NumPy's {ufunc.__name__}(), or arrays",
+            f"expressions do not support NumPy's {ufunc.__name__}() or NumPy arrays",
             "Use operators, when(), or methods such as col('x').log(), sqrt(), clip(), is_null().",
         )
 
@@ -142,14 +142,14 @@ class Expr(SuggestsMethods):
 
     __bool__ = raising_method(
         "an expression has no truth value",
-        "Use & | ~ instead of and, or, not, and is_in([…]) instead of in; put comparisons in "
+        "Use & | ~ instead of and/or/not, and is_in([…]) instead of `in`. Put comparisons in "
         "parentheses.",
     )
     __contains__ = _unsupported("in", "Use contains('…') for strings, is_in([…]) for constants.")
     __getitem__ = _unsupported("[…]", "Use substring(start, count) for strings.")
     __iter__ = _unsupported("loops", "Remove the loop. Expressions are evaluated once per event.")
     __len__ = _unsupported("len()", "Use length() for strings and lists.")
-    __pow__ = __rpow__ = _unsupported("**", "Multiply, or use sqrt().")
+    __pow__ = __rpow__ = _unsupported("**", "Use repeated multiplication or sqrt().")
     __round__ = _unsupported("round()", "Use floor() or ceil().")
     __float__ = __int__ = _unsupported(
         "float(), int() and math functions", "Use cast(), or methods such as log() and sqrt()."
@@ -157,17 +157,17 @@ class Expr(SuggestsMethods):
     __xor__ = __rxor__ = _unsupported("^", "Use != between two conditions.")
     __matmul__ = __rmatmul__ = _unsupported("@", "Use dot(a, b).")
     __divmod__ = __rdivmod__ = _unsupported("divmod()", "Use // and %.")
-    __pos__ = _unsupported("a leading +", "Remove the +.")
+    __pos__ = _unsupported("unary +", "Remove the +.")
     __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported(
         "<< and >>", "Use * or // with a power of two."
     )
 
     def is_null(self) -> Expr:
-        """True where the value is null."""
+        """Returns a boolean expression that is true where the value is null."""
         return _call("is_null", self)
 
     def is_not_null(self) -> Expr:
-        """True where the value is not null."""
+        """Returns a boolean expression that is true where the value is not null."""
         return ~self.is_null()
 
     def fill_null(self, value: Any) -> Expr:
@@ -178,9 +178,13 @@ class Expr(SuggestsMethods):
         """Tests whether the value is in a list of constants. A null input returns null."""
         if more or isinstance(values, (str, Expr)) or not isinstance(values, Iterable):
             arguments = ", ".join(map(repr, (values, *more)))
-            raise DefinitionError(f"is_in({arguments}) needs a list", "Write is_in(['a', 'b']).")
+            raise DefinitionError(
+                f"is_in({arguments}) requires a list", "For example: is_in(['a', 'b'])."
+            )
         if getattr(values, "ndim", 1) > 1:  # a data frame would give its column names
-            raise DefinitionError("is_in() needs a list, not a table", "Write is_in(table['a']).")
+            raise DefinitionError(
+                "is_in() requires a list, not a table", "Pass a column: is_in(table['a'])."
+            )
         constants = [lit(value) for value in values]
         if isinstance(values, Set) and any(each.dtype in ("str", "time") for each in constants):
             # Their order differs in each process, and the fingerprint would change with it.
@@ -192,19 +196,19 @@ class Expr(SuggestsMethods):
         return Call("is_in", (self, *constants))
 
     def cast(self, to: Any) -> Expr:
-        """Casts to the type ``to``. A value that cannot be converted gets the ``error`` state.
+        """Casts the value to another type. A failed conversion results in the ``error`` state.
 
-        Casts between times and integers count microseconds since 1970. For a column of seconds,
-        write ``(col("x") * 1_000_000).cast(datetime)``.
+        Casts between timestamps and integers use epoch microseconds. For a column in epoch seconds,
+        use ``(col("x") * 1_000_000).cast(datetime)``.
         """
         return Call("cast", (self,), (dtype_of(to),))
 
     def abs(self) -> Expr:
-        """The absolute value."""
+        """Returns the absolute value."""
         return _call("abs", self)
 
     def log(self) -> Expr:
-        """The natural logarithm; null for zero and negative values."""
+        """Returns the natural logarithm, or null for zero and negative values."""
         return _call("log", self)
 
     def sqrt(self) -> Expr:
@@ -212,11 +216,11 @@ class Expr(SuggestsMethods):
         return _call("sqrt", self)
 
     def floor(self) -> Expr:
-        """The value rounded down to a whole number, as a float."""
+        """Rounds down to the nearest integer. The result is a float."""
         return _call("floor", self)
 
     def ceil(self) -> Expr:
-        """The value rounded up to a whole number, as a float."""
+        """Rounds up to the nearest integer. The result is a float."""
         return _call("ceil", self)
 
     def clip(self, low: Any = None, high: Any = None) -> Expr:
@@ -227,7 +231,7 @@ class Expr(SuggestsMethods):
             high: The upper bound, or None for no upper bound.
         """
         if low is None and high is None:
-            raise DefinitionError("clip(None, None) changes nothing", "Pass at least one bound.")
+            raise DefinitionError("clip(None, None) has no effect", "Pass at least one bound.")
         if low is None:
             return when(self > high).then(high).otherwise(self)
         if high is None:
@@ -235,43 +239,44 @@ class Expr(SuggestsMethods):
         return _call("clip", self, low, high)
 
     def lower(self) -> Expr:
-        """The string in lower case (Unicode)."""
+        """Converts a string to lowercase, using Unicode rules."""
         return _call("lower", self)
 
     def upper(self) -> Expr:
-        """The string in upper case (Unicode)."""
+        """Converts a string to uppercase, using Unicode rules."""
         return _call("upper", self)
 
     def length(self) -> Expr:
-        """The number of code points in a string, or of elements in a list."""
+        """Returns the length of a string (in code points) or a list."""
         return _call("length", self)
 
     def contains(self, text: str) -> Expr:
-        """True where the value contains ``text``."""
+        """Tests whether a string contains the substring ``text``."""
         return Call("contains", (self,), (_validate_string(text),))
 
     def starts_with(self, text: str) -> Expr:
-        """True where the value starts with ``text``."""
+        """Tests whether a string starts with ``text``."""
         return Call("starts_with", (self,), (_validate_string(text),))
 
     def ends_with(self, text: str) -> Expr:
-        """True where the value ends with ``text``."""
+        """Tests whether a string ends with ``text``."""
         return Call("ends_with", (self,), (_validate_string(text),))
 
     def strip(self) -> Expr:
-        """The string without leading and trailing whitespace."""
+        """Removes leading and trailing whitespace from a string."""
         return _call("strip", self)
 
     def substring(self, start: int, count: int) -> Expr:
-        """The substring of ``count`` code points from the zero-based index ``start``."""
+        """Extracts ``count`` code points from a string, starting at zero-based ``start``."""
         bounds = _validate_int("substring", start, 0), _validate_int("substring", count, 0)
         return Call("substring", (self,), bounds)
 
     def in_zone(self, zone: str | ZoneInfo | Expr) -> Expr:
         """Sets the time zone for a calendar part, as in ``t.in_zone("Asia/Tokyo").hour()``.
 
-        ``zone`` is an IANA name, or an expression that gives one for each row. An unknown name is
-        rejected if it is a constant, and gives the state ``error`` otherwise.
+        Args:
+            zone: An IANA time zone name, or an expression that evaluates to one. An unknown
+                constant name is rejected; an unknown computed name results in the ``error`` state.
         """
         name = wrap(zone.key if isinstance(zone, ZoneInfo) else zone)
         if isinstance(name, Lit):
@@ -358,7 +363,7 @@ class DurationLit(Lit):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QueryTime(Expr):
-    """The time as of which the feature is computed."""
+    """An expression node for the query timestamp. See ``query_time()``."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -383,11 +388,11 @@ def ref(name: str) -> Expr:
 def _validate_name(kind: str, name: Any) -> str:
     if isinstance(name, str) and name:
         return name
-    raise DefinitionError(f"{kind}({name!r}) needs a name", f"Write {kind}('some_name').")
+    raise DefinitionError(f"{kind}({name!r}) requires a name", f"For example: {kind}('some_name').")
 
 
 def query_time() -> Expr:
-    """The time as of which the feature is computed: the request time or the spine row's time."""
+    """Returns the query timestamp: the request time online, or the spine row's time offline."""
     return QueryTime()
 
 
@@ -415,32 +420,32 @@ def lit(value: Any) -> Lit:
         return constant
     reject_incomplete_when(value)
     raise DefinitionError(
-        f"{value!r} cannot be a constant of the feature language",
+        f"{value!r} is not supported as a constant in feature expressions",
         "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",
     )
 
 
 def fits_int64(value: int) -> bool:
-    """Whether the number fits into 64 bits."""
+    """Checks whether an integer is within the signed 64-bit range."""
     return -(2**63) <= value < 2**63
 
 
 def micros(timestamp: datetime) -> int:
     """Converts a datetime to epoch microseconds. Raises BadInput if it is naive."""
     if timestamp.tzinfo is None:
-        raise BadInput("a naive timestamp is not accepted", "Add its time zone, as in tzinfo=UTC.")
+        raise BadInput("naive timestamps are not supported", "Add a time zone, as in tzinfo=UTC.")
     return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
 def is_unicode(text: str) -> bool:
-    """Whether the text can be encoded as UTF-8; a lone surrogate cannot."""
+    """Checks whether a string can be encoded as UTF-8, i.e. contains no lone surrogates."""
     return not any("\ud800" <= char <= "\udfff" for char in text)
 
 
 def _validate_string(value: Any) -> str:
     if isinstance(value, str) and is_unicode(value):
         return str.__str__(value)  # str() of an enum member may return its name
-    raise DefinitionError(f"{value!r} is not valid text", "Use a str without lone surrogates.")
+    raise DefinitionError(f"{value!r} is not valid Unicode", "Use a str without lone surrogates.")
 
 
 def _validate_int(operation: str, value: Any, minimum: int) -> int:
@@ -450,7 +455,7 @@ def _validate_int(operation: str, value: Any, minimum: int) -> int:
 
 
 def wrap(value: Any) -> Expr:
-    """Wraps a constant in a literal. Returns an expression unchanged."""
+    """Converts a constant to a literal expression. Expressions are returned unchanged."""
     return value if isinstance(value, Expr) else lit(value)
 
 
@@ -472,14 +477,14 @@ def geo_distance(lat1: Any, lon1: Any, lat2: Any, lon2: Any) -> Expr:
 
 
 def dot(a: Any, b: Any) -> Expr:
-    """The dot product of two lists of numbers; null if their lengths differ."""
+    """Computes the dot product of two numeric lists, or null if their lengths differ."""
     return _call("dot", a, b)
 
 
 def cosine(a: Any, b: Any) -> Expr:
-    """The cosine similarity of two lists of numbers, from -1 to 1.
+    """Computes the cosine similarity of two numeric lists, in [-1, 1].
 
-    It is null if the lengths differ or one of the lists has only zeros.
+    The result is null if the lengths differ or either list is a zero vector.
     """
     return _call("cosine", a, b)
 
@@ -560,7 +565,8 @@ def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> Wh
         return incomplete
     if then is _MISSING or otherwise is _MISSING:
         raise DefinitionError(
-            "when() has only one of its two values", "Write when(condition, value, other value)."
+            "when() requires both then= and otherwise=, or neither",
+            "Use when(condition, then, otherwise).",
         )
     return incomplete.then(then).otherwise(otherwise)
 

@@ -78,12 +78,12 @@ def check_int64(value: int) -> int:
 
 
 def floor(value: float) -> float:
-    """The value rounded down, as a float; NaN and infinities are unchanged."""
+    """Rounds down and returns a float. NaN and infinities are unchanged."""
     return math.copysign(math.floor(value), value) if math.isfinite(value) else value
 
 
 def ceil(value: float) -> float:
-    """The value rounded up, as a float; NaN and infinities are unchanged."""
+    """Rounds up and returns a float. NaN and infinities are unchanged."""
     return math.copysign(math.ceil(value), value) if math.isfinite(value) else value
 
 

@@ -37,7 +37,8 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
     dtype = annotate_types(expr, schema).dtype
     if dtype == NULL:
         raise DefinitionError(
-            "the expression is always null", "Specify its type, as in lit(None).cast(float)."
+            "cannot infer the type of an expression that is always null",
+            "Specify its type, as in lit(None).cast(float).",
         )
     return dtype
 
@@ -62,8 +63,8 @@ def _reject_local_time(expr: Expr) -> None:
     if isinstance(expr, Call) and expr.op == "in_zone":
         raise DefinitionError(
             "in_zone() must be followed by a calendar part",
-            "Write, for example, in_zone(…).hour(). To compare, subtract or store times, remove "
-            "in_zone(): they are the same instants in every zone.",
+            "For example, use in_zone(…).hour(). To compare, subtract or store timestamps, remove "
+            "in_zone(); those operations do not depend on the time zone.",
         )
 
 
@@ -114,13 +115,13 @@ def _mixed_types_hint(kinds: set[DType]) -> str:
         return "Use scalars, or lists with the same element type."
     if "time" in kinds and kinds & set(NUMBERS):
         return (
-            "Subtract two times: that gives seconds, which can be compared with numbers and with "
+            "Subtract two timestamps to get seconds, which you can compare with a number or with "
             "days(7). To shift a timestamp, add a duration: col('at') + days(7)."
         )
     if kinds == {"str", "time"}:
         return "Specify a timestamp as datetime(2024, 1, 1, tzinfo=UTC), or cast a string column."
     if kinds == {"str", "float"}:
-        return "Cast one side to the type of the other. Write a duration as days(3), not as text."
+        return "Cast one side to the type of the other. For a duration, use days(3), not a string."
     return "Cast one side to the type of the other."
 
 
@@ -144,7 +145,7 @@ def _infer_arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
         raise _type_error(
             expr.op,
             tuple(arg.dtype for arg in args),
-            "numbers (+ also accepts strings, and - also accepts two times)",
+            "numbers (+ also accepts strings, and - also accepts two timestamps)",
         )
     if expr.op == "div":
         return TypedExpr(expr, "float", tuple(convert(arg, "float") for arg in args))
@@ -161,13 +162,13 @@ def _infer_comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
 def _infer_clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if dtype not in ("int", "float", "time"):
-        raise _type_error(expr.op, (dtype,), "numbers or times")
+        raise _type_error(expr.op, (dtype,), "numbers or timestamps")
     low, high = expr.args[1:]
     if not (isinstance(low, Lit) and isinstance(high, Lit)) or None in (low.value, high.value):
         return TypedExpr(expr, dtype, args)
     if low.value > high.value:  # type: ignore[operator]
         raise DefinitionError(
-            f"clip({low.value!r}, {high.value!r}): the lower bound is above the upper one",
+            f"clip({low.value!r}, {high.value!r}): the lower bound exceeds the upper bound",
             "Swap the bounds.",
         )
     return TypedExpr(expr, dtype, args)
@@ -227,11 +228,13 @@ def _infer_cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
 
 def _cast_hint(source: DType, target: DType) -> str:
     if (source, target) == ("time", "float"):
-        return "For seconds since 1970, write .cast(int) / 1e6. Or subtract two times."
+        return (
+            "For seconds since 1970, use .cast(int) / 1e6. For elapsed time, subtract timestamps."
+        )
     if (source, target) == ("float", "time"):
-        return "For seconds since 1970, write (col('x') * 1e6).floor().cast(int).cast(datetime)."
-    targets = sorted(to for of, to in CASTS if of == source)
-    return f"It can be cast to {', '.join(targets)}." if targets else "Only scalars can be cast."
+        return "For seconds since 1970, use (col('x') * 1e6).floor().cast(int).cast(datetime)."
+    targets = sorted(to_type for from_type, to_type in CASTS if from_type == source)
+    return f"Supported casts: {', '.join(targets)}." if targets else "Only scalars can be cast."
 
 
 def _check_constant_cast(constant: Lit, source: DType, target: DType) -> None:
@@ -306,7 +309,7 @@ def failure_causes(value: TypedExpr) -> Iterator[str]:
         names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
         yield f"a value{f' from {names}' if names else ''} that cannot be cast to {value.dtype}"
     else:
-        yield "an unknown time zone" if node.op == "in_zone" else "an integer beyond 64 bits"
+        yield "an unknown time zone" if node.op == "in_zone" else "a 64-bit integer overflow"
 
 
 def _node_can_fail(value: TypedExpr) -> bool:

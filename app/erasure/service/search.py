@@ -54,7 +54,7 @@ class Needles:
 
     @classmethod
     def of(cls, values: Sequence[Any], key: bytes) -> Needles:
-        """Returns the needles for a key, or no needles if its strings are too short."""
+        """Builds the search patterns for a key. The result is empty if the key is too short."""
         texts = tuple(
             v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_NEEDLE_BYTES
         )
@@ -107,7 +107,7 @@ def search(
 
 
 def _mask_path(path: Path, texts: Sequence[str]) -> tuple[str, str]:
-    """Returns a path as a string, both unchanged and with the search strings masked."""
+    """Returns a pair: the path as a string, and a copy with the search strings masked."""
     name = masked = str(path)
     for text in texts:
         masked = masked.replace(text, "<key>")

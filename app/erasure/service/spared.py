@@ -33,7 +33,7 @@ def _table_paths(scope: Scope) -> Iterator[Path]:
 
 
 def _table_folders(home: Home, table: str) -> tuple[Path, Path]:
-    """Returns both possible folders: older PyIceberg versions add ``.db`` to the namespace."""
+    """Returns a table's possible folders, with and without older PyIceberg's ``.db`` suffix."""
     namespace, _, name = table.rpartition(".")
     return home.lake / namespace / name, home.lake / f"{namespace}.db" / name
 

@@ -83,7 +83,7 @@ class Survey:
         return self.scope.platform
 
     def keys(self, view_id: str) -> frozenset[bytes]:
-        """Returns the keys to erase from a view, or all candidates if it has no definition."""
+        """Returns the keys to erase from a view, or all candidate keys for an unknown view."""
         if view_id not in self._keys:
             inventory = self.scope.inventory
             versions = inventory.view_versions(view_id)
@@ -247,7 +247,7 @@ def _matches_type(value: Any, dtype: DType) -> bool:
 
 
 def _find_events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
-    """Yields the subject's events per stream, including streams that may only hold its state."""
+    """Yields the entity's events per stream, including streams that may only store its state."""
     platform, lineage = scope.platform, scope.lineage
     for source, verdict in scope.streams():
         reads_entity = lineage.reads_entity(source)

@@ -256,7 +256,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
 def revoke(name: Name) -> None:
     """Revoke an API key. This takes effect within a second."""
     current_client().revoke_llm_key(name)
-    say(f"key {name} is revoked")
+    say(f"revoked key {name}")
 
 
 def _split_commas(text: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""``tondo llm prompts``, ``evaluate`` and ``batch``."""
+"""The ``tondo llm prompts``, ``tondo llm evaluate`` and ``tondo llm batch`` commands."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def promote(
 ) -> None:
     """Label a prompt version. Requests use the version labeled production by default."""
     current_client().promote_prompt(prompt, label)
-    say(f"{prompt} has the label {label}")
+    say(f"assigned label {label} to {prompt}")
 
 
 @prompts.command("list")
@@ -99,7 +99,7 @@ def evaluate(
         Path | None, typer.Option(help="The JSON schema file for --grader schema.")
     ] = None,
     judge: Annotated[str, typer.Option(help="The model to use with --grader judge.")] = "",
-    rubric: Annotated[str, typer.Option(help="The criteria for the judge.")] = "",
+    rubric: Annotated[str, typer.Option(help="Grading criteria for the judge model.")] = "",
     model: Annotated[
         list[str] | None,
         typer.Option(help="Override the prompt's model. Repeat to compare models."),
@@ -190,7 +190,7 @@ def batch(
 
     if bool(prompt) == bool(model and column):
         raise Usage(
-            "the command needs either a prompt, or a model and a column",
+            "either a prompt, or both a model and a column, must be specified",
             "Set --prompt, or --model and --column.",
         )
     if embed and prompt:

@@ -134,7 +134,7 @@ def describe_models(config: GatewayConfig) -> list[LlmModel]:
 
 
 def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math.inf) -> None:
-    """Deploys the gateway and its ledger on the connected cluster. Raises Unavailable."""
+    """Deploys the gateway and its ledger on the cluster. Raises Unavailable on failure."""
     from tondo.genai_gateway.on_ray import deploy
 
     save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
@@ -162,7 +162,7 @@ def startup_error(message: str) -> Unavailable:
 
 
 def stop_gateway(platform: Platform) -> None:
-    """Stops the gateway and its ledger. Raises Unavailable."""
+    """Stops the gateway and its ledger. Raises Unavailable on failure."""
     from tondo.genai_gateway.on_ray import stop_ledger, undeploy
 
     require_connection(platform.cluster())

@@ -69,7 +69,9 @@ def run_llm_batch(
     true. Raises BadInput if ``out`` exists or the input is invalid.
     """
     if out.exists():
-        raise BadInput(f"{out} already exists", "Choose another folder, or remove it.")
+        raise BadInput(
+            f"output folder {out} already exists", "Choose another folder, or remove it."
+        )
     files = data_files([source])
     rows = WholeFiles.of(files, {}, Format())
     if request.column and request.column not in rows.schema.names:

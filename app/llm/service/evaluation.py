@@ -37,7 +37,7 @@ GRADERS = ("exact", "regex", "schema", "judge")
 
 @dataclass(frozen=True, slots=True)
 class Grading:
-    """A grader and its settings: a JSON ``schema``, or a model as ``judge`` with a ``rubric``."""
+    """Grader configuration: the grader type, plus a JSON schema or a judge model and rubric."""
 
     name: str = "exact"
     schema: Mapping[str, Any] | None = None
@@ -48,12 +48,12 @@ class Grading:
         """Builds the grader. Raises BadInput if a required setting is missing."""
         if self.name == "schema":
             if self.schema is None:
-                raise BadInput("the schema grader needs a JSON schema", "Add --schema FILE.")
+                raise BadInput("the schema grader requires a JSON schema", "Add --schema FILE.")
             return conforms_to(dict(self.schema))
         if self.name == "judge":
             if not (self.judge and self.rubric):
                 raise BadInput(
-                    "the judge grader needs a model and a rubric", "Add --judge and --rubric."
+                    "the judge grader requires a model and a rubric", "Add --judge and --rubric."
                 )
             return judged_by(client.ask, self.judge, self.rubric)
         return exact if self.name == "exact" else matches
@@ -127,7 +127,7 @@ def _build_request(
 
 
 def _render_question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
-    """Returns the judge's question: the rendered messages, or the variables if rendering fails."""
+    """Renders a prompt for the judge model, falling back to the raw variables on failure."""
     try:
         return template.fill(variables)["messages"]
     except BadRequest:
@@ -158,7 +158,7 @@ def read_cases(
         if not isinstance(case, dict) or not isinstance(case.get("variables"), dict):
             raise BadInput(f"{path}: case {number} has no variables", _CASE_FORMAT_HINT)
         if grading.name in ("exact", "regex") and case.get("expected") is None:
-            raise BadInput(f"case {number} has no expected answer", _CASE_FORMAT_HINT)
+            raise BadInput(f"case {number} has no expected output", _CASE_FORMAT_HINT)
         variables = case["variables"]
         variables |= {name: as_json(variables[name]) for name in variables.keys() - text_variables}
     return [as_written(case) for case in cases]

@@ -47,7 +47,8 @@ class LlmKeyFile:
             entries = self.entries()
             if any(other["name"] == name for other in entries):
                 raise Conflict(
-                    f"key {name!r} already exists", "Choose another name, or revoke it first."
+                    f"key {name!r} already exists",
+                    "Choose another name, or revoke the existing key.",
                 )
             self._write([*entries, entry])
         return secret

@@ -97,7 +97,7 @@ def measure_detectors() -> list[DetectorAccuracy]:
         from faker import Faker
     except ImportError as error:
         raise Unavailable(
-            f"a package with test data is not installed: {error.name}",
+            f"a required test data package is not installed: {error.name}",
             "Run `pip install faker bastioncorpus`.",
         ) from None
     source = f"Faker {version('faker')}"
@@ -135,7 +135,7 @@ def _measure(
     positives: Sequence[tuple[str, str]],
     negatives: Sequence[str],
 ) -> DetectorAccuracy:
-    """Scores a detector on positive samples (one value each) and harmless samples."""
+    """Measures a detector's true and false positives on positive and negative samples."""
     return {
         "detector": detector,
         "found": sum(detect(text, value) for text, value in positives),

@@ -71,7 +71,7 @@ class PlannedChange:
             position = min(position, planned_at)
         if position is None:
             raise Conflict(
-                "the platform runs an earlier release of Tondo",
+                "the platform is running an earlier release of Tondo",
                 "Restart it with this release: tondo down, then tondo up.",
             )
         full_reason = ": ".join(filter(None, (self.why, reason)))
@@ -94,7 +94,7 @@ class PlannedChange:
         return {**result, "changes": changes, "warnings": list(warnings)}
 
     def _replan_on_name_clash(self) -> PlannedChange | None:
-        """Plans again if another project has since taken any of the names; otherwise returns None.
+        """Returns a new plan if another project has since claimed a resource name, else None.
 
         This lets two teams apply the same template at the same time.
         """
@@ -114,7 +114,7 @@ def open_change(
     whole: Sequence[str],
     who: str,
 ) -> Iterator[PlannedChange]:
-    """Yields a plan for validated resources, keeping the control plane open to apply it."""
+    """Yields a plan for validated resources. It can be applied inside the ``with`` block."""
     with control(platform, who) as commands:
         yield _plan_change(platform, commands, resources, apply_arguments(resources, whole))
 

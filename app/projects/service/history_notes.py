@@ -74,14 +74,17 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
 
 
 def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:
-    """Reports new columns that stored rows lack, since models may read them without a view."""
+    """Reports new source columns missing from existing rows, as models may read them directly."""
     source = resource and resource.definition
     if isinstance(source, Source) and source.schema and source.table in platform.tables():
         table = platform.lake().describe(source.table)
         existing = (*table.schema.names, source.before_image)  # this flag is optional
         new_columns = [repr(name) for name in source.given_columns if name not in existing]
         if new_columns and table.rows:
-            yield f"the {table.rows:,} stored rows of {source.table} lack {', '.join(new_columns)}"
+            yield (
+                f"the {table.rows:,} existing rows in table {source.table} "
+                f"have no values for {', '.join(new_columns)}"
+            )
 
 
 def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Finds resources that were removed from a file but survive a single-file apply."""
+"""Finds resources that were removed from a file but are not deleted by applying only that file."""
 
 from __future__ import annotations
 

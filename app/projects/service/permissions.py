@@ -81,12 +81,12 @@ def _former_resources(platform: Platform, who: Identity) -> list[Resource]:
 def _check_external_locations(
     settings: Settings, who: Identity, resources: Sequence[Resource]
 ) -> None:
-    """Raises Forbidden for operator-only external locations, before they are opened."""
+    """Raises Forbidden if the caller may not read an external table. Call before opening it."""
     allowed = [prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()]
     for address in set[str]().union(*map(addresses_read, resources)):
         if not is_within(address, allowed):
             raise Forbidden(
-                f"{who.name} may not read {address}",
+                f"{who.name} does not have permission to read {address}",
                 "Ask an operator to apply it or to add the location to the lake.outside setting.",
             )
 

@@ -84,7 +84,7 @@ def _metric_warnings(gallery: Gallery, resources: Sequence[Resource]) -> Iterato
 
 
 def _metric_warning(gallery: Gallery, name: str) -> str:
-    """Returns a warning for an unknown metric, or an empty string if a version has it."""
+    """Returns a warning if no model version reports a metric, otherwise an empty string."""
     try:
         versions = gallery.search(Search(sort=name, limit=1))
     except BadInput as error:

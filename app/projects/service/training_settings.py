@@ -27,7 +27,7 @@ def _read_setting(name: str, text: str) -> Any:
     try:
         value = read_yaml_text(text)
     except yaml.YAMLError as error:
-        raise BadInput(f"invalid setting value: {error}", "Put its value in quotes.") from None
+        raise BadInput(f"invalid setting value: {error}", "Put the value in quotes.") from None
     if name in _STRING_SETTINGS:
         return as_written(value)
     if not text.strip():
@@ -35,7 +35,8 @@ def _read_setting(name: str, text: str) -> Any:
     value = parse_unquoted(value)
     if name in _INTEGER_SETTINGS and isinstance(value, float) and not value.is_integer():
         raise BadInput(
-            f"{name}={text} is not a whole number", f"Use an integer, such as {name}=100."
+            f"invalid setting {name}={text}: expected an integer",
+            f"Use an integer, such as {name}=100.",
         )
     return _read_half_life(value) if name == "half_life" and value else value
 
@@ -45,7 +46,7 @@ def _read_half_life(value: Any) -> Any:
         return Duration(read_duration_or_zero(value))
     if type(value) is int and (0 < value < SECOND or is_round_in_another_unit(value)):
         raise BadInput(
-            f"half_life={value} has no unit, and as microseconds it is only {duration(value)}",
+            f"half_life={value} has no unit, so it is read as microseconds ({duration(value)})",
             duration_hint(value, as_text=True),
         )
     return value

@@ -65,7 +65,7 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
 
 
 def _has_names(resource: Resource) -> bool:
-    """Checks whether a resource has names to verify, so most plans skip reading the catalog."""
+    """Checks whether a resource contains references that require a catalog lookup."""
     spec = resource.spec
     if resource.kind == "Project":
         return bool(spec.get("shared")) or _has_retention(resource)
@@ -91,7 +91,10 @@ def _has_retention(project: Resource) -> bool:
 
 @dataclass(frozen=True)
 class _NameChecker:
-    """Checks names against the visible resources. ``tables`` is None if some may be hidden."""
+    """Validates references against the resources visible to the caller.
+
+    ``tables`` is None if the caller may not be able to see every table.
+    """
 
     resources: Sequence[Resource]
     trained: Collection[str]
@@ -104,7 +107,7 @@ class _NameChecker:
 
     @cached_property
     def fields(self) -> dict[str, dict[str, str]]:
-        """The key and request field types of each deployed model whose features resolve."""
+        """The entity key and request field types per deployed model, where resolvable."""
         fields = {}
         with suppress(DefinitionError):  # definitions may need others that the caller cannot see
             library, services = library_of(self.resources), services_of(self.resources)
@@ -184,7 +187,7 @@ class _NameChecker:
         metrics = sorted({metric for family in families for metric in _metrics_of(family)})
         for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if metrics else ():
             if name not in metrics:
-                yield f"{pattern} is measured by {', '.join(metrics)}, not by {name}."
+                yield f"model {pattern} is evaluated with {', '.join(metrics)}, not {name}."
 
     def _check_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}
@@ -218,5 +221,5 @@ class _NameChecker:
             for field in ("column", "time") if schemas and all(schemas) else ():
                 if metric[field] and metric[field] not in columns:
                     hint = did_you_mean(metric[field], columns, "columns")
-                    message = f"no source of {table} has the column {metric[field]!r}"
+                    message = f"column {metric[field]!r} not found in any source for table {table}"
                     yield ("metrics", index, field), f"{message}. {hint}"

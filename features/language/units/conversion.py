@@ -76,7 +76,7 @@ class Units:
                 result, quantity = self._convert_feature(features[name])
             if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
                 self._current.warn(
-                    "multiplies a length of time by a duration. For a number of days, divide by "
+                    "multiplies a time interval by a duration. To convert to days, divide by "
                     "days(1)."
                 )
             epochs.check(name, features[name], self._current)
@@ -96,9 +96,9 @@ class Units:
             return term.expr, term.quantity
         value = None if feature.of is None else self._convert_term(feature.of)
         condition = None if feature.condition is None else self.convert(feature.condition)
-        of = None if value is None else value.expr
-        if of is not feature.of or condition is not feature.condition:
-            feature = replace(feature, of=of, condition=condition)
+        operand = None if value is None else value.expr
+        if operand is not feature.of or condition is not feature.condition:
+            feature = replace(feature, of=operand, condition=condition)
         if value is None or feature.kind in COUNTS:
             return feature, COUNT
         if feature.kind == "variance":
@@ -145,7 +145,7 @@ class Units:
         return terms, COUNT
 
     def _warn_of_untyped_columns(self, call: Call) -> None:
-        """Warns about untyped columns combined with a duration where they cannot be times."""
+        """Warns if a duration is combined with an untyped column that cannot be a timestamp."""
         if call.op in ("add", "sub", "mul"):
             return
         columns = [Term(a, self._quantity_of_leaf(a)) for a in call.args if isinstance(a, Col)]
@@ -156,8 +156,8 @@ class Units:
     def _quantity_of_leaf(self, expr: Expr) -> Quantity:
         if is_rate_constant(expr):
             self._current.warn(
-                "has a constant that is divided by a duration, or a product of durations. Its "
-                f"values are wrong unless the rest is in microseconds. {RATE_HINT}"
+                "divides a constant by a duration, or multiplies two durations. Its "
+                f"values are wrong unless the other operands are in microseconds. {RATE_HINT}"
             )
             return UNKNOWN
         if isinstance(expr, DurationLit):
@@ -176,7 +176,7 @@ class Units:
 
 
 def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:
-    """Whether a final multiplication by a duration gives a feature units of time squared."""
+    """Checks whether a feature's last operation multiplies a time interval by a duration."""
     if isinstance(feature, Aggregation) and feature.kind == "variance":
         return False
     value = feature.of if isinstance(feature, Aggregation) else feature
@@ -190,7 +190,7 @@ def _is_rounding(call: Call) -> bool:
 
 
 def _quantity_of_dot(a: Term, b: Term) -> Quantity:
-    """Returns a dot product's quantity. A weighted sum of durations retains their unit."""
+    """Infers a dot product's unit. A weighted sum of durations has the durations' unit."""
     quantities = [term.quantity for term in (a, b) if term.quantity.has_unit]
     if Kind.PENDING in (a.kind, b.kind):
         return PENDING
@@ -200,7 +200,7 @@ def _quantity_of_dot(a: Term, b: Term) -> Quantity:
 
 
 def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
-    """Returns the result quantity of an operation whose arguments need no conversion."""
+    """Infers the result unit of an operation whose arguments need no conversion."""
     if call.op == "cast" and call.params[0] == "bool" and argument.has_unit:
         return COUNT
     if call.op == "cast" and call.params[0] == "time":

@@ -27,7 +27,7 @@ _SUFFIXES = {
     "seconds": ("_s", "_sec", "_secs", "_seconds"),
     "milliseconds": ("_ms", "_msec", "_millis", "_milliseconds"),
 }
-_CAST_EXPLANATION = "Casts between times and integers count microseconds since 1970"
+_CAST_EXPLANATION = "Casts between timestamps and integers use microseconds since 1970"
 
 
 class _Type(Enum):
@@ -64,7 +64,7 @@ class EpochCheck:
         self._findings = Findings()
 
     def check(self, name: str, feature: Aggregation | Expr, findings: Findings) -> None:
-        """Adds the warnings about a feature to its findings."""
+        """Checks a feature's timestamp casts and adds any warnings to ``findings``."""
         self._findings = findings
         if isinstance(feature, Expr):
             value = self._visit(feature)

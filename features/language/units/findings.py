@@ -43,7 +43,7 @@ class Findings:
     warnings: list[str] = field(default_factory=list)
 
     def add_constants(self, values: Sequence[Expr]) -> None:
-        """Records the numeric constants among the values."""
+        """Appends the numeric literals in ``values`` to ``constants``."""
         self.constants += [v for v in values if isinstance(v, Lit) and v.dtype in ("int", "float")]
 
     def warn(self, warning: str) -> None:
@@ -55,13 +55,13 @@ class Findings:
         """Records that a duration is used as a plain number of microseconds."""
         if any(term.kind is Kind.RATIO for term in terms):
             self.warn(
-                "combines a duration with a length of time that was already divided by its unit, "
-                "so its values are wrong. Write age < days(7), or age / days(1) < 7."
+                "combines a duration with a time interval that was already divided by its unit, "
+                "so its values are wrong. Use age < days(7), or age / days(1) < 7."
             )
             return
         self.warn(
-            f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
-            f"are wrong unless that is in microseconds. {_unit_hint(terms)}"
+            f"combines a duration with {_other_operand(terms)} whose unit is unknown. Its values "
+            f"are wrong unless that number is in microseconds. {_unit_hint(terms)}"
         )
 
     def check_duration(self, constant: DurationLit) -> None:
@@ -79,13 +79,13 @@ class Findings:
         # One microsecond makes a bound exclusive, and tenths of a second are intentional.
         if minutes and 1 < offset < 3 * SECOND and not offset % 1 and offset % (SECOND // 10):
             self.warn(
-                f"has a duration that is {offset:,.0f} microseconds off "
+                f"has a duration that is {offset:,.0f} microseconds away from "
                 f"{duration(minutes * MINUTE)}. If you added a plain number, give it a unit, as "
                 f"in seconds({offset:.0f})."
             )
 
     def check_logarithm(self, argument: Term) -> None:
-        """Warns if a duration loses its unit in a logarithm."""
+        """Warns if a logarithm is applied to a raw duration in microseconds."""
         if _is_unlabeled_duration(argument):
             self.warn(
                 f"takes the logarithm of {_duration_name(argument)}, which is in microseconds. "
@@ -94,8 +94,8 @@ class Findings:
 
     def check_plain_numbers(self, terms: Sequence[Term]) -> None:
         """Warns if a duration is compared with, added to or replaced by a plain number."""
-        lengths = [term for term in terms if _is_unlabeled_duration(term)]
-        if not lengths or any(
+        durations = [term for term in terms if _is_unlabeled_duration(term)]
+        if not durations or any(
             term.quantity.unit > 1 or term.kind is Kind.PENDING for term in terms
         ):
             return
@@ -103,16 +103,16 @@ class Findings:
             # 0 has no unit, -1 stands for "none", and int(days(7)) is in microseconds.
             if number and number != -1 and math.isfinite(number) and number % SECOND:
                 self.warn(
-                    f"combines {_duration_name(lengths[0])}, which is in microseconds, with the "
-                    f"plain number {number:,}. Write that as a duration, such as days(7)."
+                    f"combines {_duration_name(durations[0])}, which is in microseconds, with the "
+                    f"plain number {number:,}. Use a duration instead, such as days(7)."
                 )
 
     def check_divisor(self, length: Term, divisor: float) -> None:
-        """Warns if a duration is divided by a number that does not convert microseconds."""
+        """Warns if a duration is divided by a plain number that is not a unit conversion."""
         if _is_unlabeled_duration(length) and abs(divisor) != 1:
             self.warn(
                 f"divides {_duration_name(length)}, which is in microseconds, by the plain number "
-                f"{divisor:,.12g}. For a number of days, divide by days(1). For a fraction of the "
+                f"{divisor:,.12g}. To convert to days, divide by days(1). For a fraction of the "
                 "duration, multiply, as in * 0.5."
             )
 
@@ -131,7 +131,7 @@ def _duration_name(term: Term) -> str:
 def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:
     """Builds the error for a duration combined with a number in an incompatible unit."""
     return DefinitionError(
-        f"a duration is combined with {_other_operand(terms)} in another unit",
+        f"cannot combine a duration with {_other_operand(terms)} in another unit",
         f"{_UNIT_HINT} A plain time difference needs no conversion.",
     )
 
@@ -141,7 +141,7 @@ def _unit_hint(terms: Sequence[Term]) -> str:
     for expr in (term.expr for term in terms if not term.quantity.needs_unit):
         unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
         if unit and unit >= MILLISECOND:
-            return f"Based on its name, divide the duration by {unit_call(unit)}."
+            return f"The operand's name suggests dividing the duration by {unit_call(unit)}."
     return _UNIT_HINT
 
 
@@ -165,7 +165,7 @@ def check_threshold(threshold: Expr) -> None:
         raise DefinitionError(
             f"{number!r} is compared with seconds, but looks like "
             f"{duration(round(number))} in microseconds",
-            "Use a duration, with any float on its right: days(1) * 1.5, not "
+            "Put the duration before any float factor: days(1) * 1.5, not "
             f"1.5 * days(1). If you do mean seconds, write seconds({round(number)}).",
         )
 

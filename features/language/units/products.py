@@ -25,7 +25,7 @@ from tondo.features.language.units.sums import needs_conversion
 from tondo.features.language.units.terms import Term, constant_value, in_seconds, with_args
 
 _FACTOR_HINT = (
-    "Remove the factor, and the units are converted for you. If it has another purpose, apply "
+    "Remove the factor; units are converted automatically. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
 _MANUAL_CONVERSION = (
@@ -144,11 +144,11 @@ class ProductConverter:
         return Term(product, quantity)
 
     def _undo_conversion(self, ratio: Term) -> Term:
-        """Returns the unconverted ratio. Raises DefinitionError if it is another feature."""
+        """Reverts a ratio's unit conversion. Raises DefinitionError for a feature reference."""
         if ratio.unconverted is None:
             raise DefinitionError(
-                "lengths of time in different units cancel, and the result is then scaled as if "
-                "to convert between seconds and microseconds",
+                "ambiguous unit conversion: a ratio of time intervals in different units is scaled "
+                "by a factor that seems to convert between seconds and microseconds",
                 _FACTOR_HINT,
             )
         self.findings.warn(_MANUAL_CONVERSION)
@@ -170,7 +170,7 @@ def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
 
 
 def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
-    """Returns the quantity of ``a * b ** sign``, where at most one operand has a unit."""
+    """Infers the unit of ``a * b ** sign``, where at most one operand has a unit."""
     if a.quantity.has_unit:
         return rescale(a.quantity, 1 / float(constant_value(b.expr) or 1) ** sign)
     if b.quantity.has_unit and sign < 0:
@@ -184,7 +184,7 @@ def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
 
 
 def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None:
-    """Returns the quantity of a product like ``(t1 - t2) * seconds(1)``, or None for any other."""
+    """Infers the unit of a product like ``(t1 - t2) * seconds(1)``; otherwise returns None."""
     if signs == [1, 1]:
         for length, factor in (terms, terms[::-1]):
             is_second = isinstance(factor.expr, DurationLit) and factor.expr.value == SECOND
@@ -194,7 +194,10 @@ def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None
 
 
 def _nested_product(call: Call, arg: Expr) -> Call | None:
-    """Returns the argument if it is a nested product without constants, which may convert units."""
+    """Returns ``arg`` if it is a nested product that can be flattened, otherwise None.
+
+    Products with constant factors are not flattened, because a constant may convert units.
+    """
     if not isinstance(arg, Call) or not {call.op, arg.op} <= {"mul", "div"}:
         return None
     return arg if all(constant_value(each) is None for each in (*call.args, *arg.args)) else None

@@ -24,10 +24,10 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
         available = {**types, **dict.fromkeys(names[:index], "answer")}
         for clause in ("when", "unless"):
             for name, allowed in part[clause].items():
-                condition = f"{clause}.{name} of the part {part['name']}"
+                condition = f"{clause}.{name} in part {part['name']}"
                 path = ("spec", "parts", index, clause, name)
                 if name in names and name not in available:
-                    problem = "that part has not run yet", "Refer to an earlier part."
+                    problem = "the referenced part has not run yet", "Refer to an earlier part."
                 else:
                     problem = _find_mismatch(allowed, available.get(name, ""))
                 if problem[0]:
@@ -38,10 +38,10 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
                     raise DefinitionError(message, problem[1])
                 if name not in available:
                     yield (
-                        f"{_format_location(chain, path)}: {condition} names neither an "
-                        "earlier part nor a "
-                        "known key or request field of the models, so it only matches requests "
-                        f"that add the field {name!r}. {did_you_mean(name, available, 'names')}"
+                        f"{_format_location(chain, path)}: {condition} does not refer to an "
+                        "earlier part, an entity key or a request field, so it only matches "
+                        f"requests with an extra field {name!r}. "
+                        f"{did_you_mean(name, available, 'names')}"
                     )
         model_fields = fields.get(part["model"])
         for name in part["reads"]:
@@ -64,7 +64,7 @@ def _find_mismatch(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
     strings = [value for value in allowed if isinstance(value, str)]
     numbers = [value for value in allowed if not isinstance(value, str)]
     if dtype == "str" and numbers:
-        return f"the field is a string, but {numbers[0]:g} is not", "Put the values in quotes."
+        return f"the field is a string, but {numbers[0]:g} is a number", "Put the values in quotes."
     if dtype == "bool" and (
         any(text.lower() not in FLAGS for text in strings) or not {0, 1} >= set(numbers)
     ):

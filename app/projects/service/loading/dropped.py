@@ -16,12 +16,12 @@ from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
-_ASSIGN_HINT = "Assign it to its own variable, or append it to a flat list"
+_ASSIGN_HINT = "Assign the definition to its own variable, or append it to a flat list"
 _DEFINITIONS = tuple(DEFINITIONS.values())
 
 
 def is_in_project(creation: Creation, directory: Path) -> bool:
-    """Checks whether the project, rather than a library or nested project, created an object."""
+    """Checks whether an object was created by this project, not a library or nested project."""
     file = creation.file
     if not file.is_relative_to(directory) or "site-packages" in file.relative_to(directory).parts:
         return False
@@ -31,7 +31,7 @@ def is_in_project(creation: Creation, directory: Path) -> bool:
 def unapplied_candidates(
     creations: Sequence[Creation], main: Path | None
 ) -> Iterator[UnappliedResource]:
-    """Yields the definitions and models to warn about if they turn out not to be applied.
+    """Yields the definitions and models that require a warning unless they are applied.
 
     Templates and spine sources are excluded. ``main`` is the project's main definitions file.
     """
@@ -50,7 +50,7 @@ def unapplied_candidates(
             suffix = (
                 "."
                 if creation.file == main
-                else f", and import that by name in {DEFINITIONS_FILE}."
+                else f", and import that variable in {DEFINITIONS_FILE}."
             )
             kind = type(definition).__name__
             yield UnappliedResource(
@@ -66,8 +66,8 @@ def override_warnings(
         r.address: strip_metadata(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS
     }
     copied = {id(creation.original) for creation in creations}
-    winners: dict[str, Creation] = {}
-    losers: dict[str, Creation] = {}
+    effective_creations: dict[str, Creation] = {}
+    overridden_creations: dict[str, Creation] = {}
     for creation in creations:
         definition = creation.definition
         if _is_model(definition):
@@ -76,22 +76,24 @@ def override_warnings(
         if address not in applied:
             continue
         if strip_metadata(to_data(definition)) == applied[address]:
-            winners.setdefault(address, creation)
+            effective_creations.setdefault(address, creation)
         elif not creation.is_internal and id(definition) not in copied:
-            losers.setdefault(address, creation)
-    for address, loser in losers.items():
+            overridden_creations.setdefault(address, creation)
+    for address, overridden in overridden_creations.items():
         yield (
-            f"{loser.file}:{loser.line}: {address} is defined again "
-            f"{_describe_location(winners.get(address), loser)}, and only that one is applied. "
-            "Remove or rename one of them."
+            f"{overridden.file}:{overridden.line}: {address} is defined again "
+            f"{_describe_location(effective_creations.get(address), overridden)}; "
+            "only the latter is applied. Remove or rename one of them."
         )
 
 
-def _describe_location(winner: Creation | None, loser: Creation) -> str:
-    if winner is None:
+def _describe_location(effective: Creation | None, overridden: Creation) -> str:
+    if effective is None:
         return "outside the project"
     return (
-        f"in line {winner.line}" if winner.file == loser.file else f"in {winner.file}:{winner.line}"
+        f"in line {effective.line}"
+        if effective.file == overridden.file
+        else f"in {effective.file}:{effective.line}"
     )
 
 
@@ -100,7 +102,7 @@ def unused_generator_warnings(file: Path, module: ModuleType) -> Iterator[str]:
     for name, value in vars(module).items():
         if _is_unconsumed(value):
             yield (
-                f"{file}: {name} is an iterator that never runs, so any definitions in it are not "
+                f"{file}: {name} is an iterator that is never consumed, so its definitions are not "
                 "applied. Wrap it in list()."
             )
 

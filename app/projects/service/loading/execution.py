@@ -53,7 +53,7 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
 
 
 def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
-    """Executes a file. If ``is_importable``, circular imports of it get the same module."""
+    """Executes a file as a module. Set ``is_importable`` to support circular imports."""
     name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
     loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
@@ -115,16 +115,16 @@ def locate_errors(file: Path) -> Iterator[None]:
 
 def _fix_hint(error: BaseException) -> str:
     if isinstance(error, SystemExit):
-        return 'Move that call into a block under: if __name__ == "__main__":'
+        return 'Guard the call with: if __name__ == "__main__":'
     if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
         return "pandas does not support Tondo durations. Use timedelta(days=30) with a Timestamp."
     if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
-        return "Definitions are immutable. Pass the final values when you create one."
+        return "Definitions are immutable. Pass the final values to the constructor."
     if isinstance(error, AttributeError) and error.name and error.obj is not None:
         attributes = (name for name in dir(error.obj) if not name.startswith("_"))
         return did_you_mean(error.name, attributes, "names")
     hint = _call_hint(error) if isinstance(error, TypeError) else install_hint(error)
-    return hint or "Fix this line of the project."
+    return hint or "Fix the error on this line and try again."
 
 
 def _call_hint(error: TypeError) -> str:

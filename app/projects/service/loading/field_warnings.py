@@ -63,21 +63,21 @@ def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple
         yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
     yield from _find_ambiguous_durations(spec)
     if match := re.fullmatch(r"(\d+) ?m", str(spec.get("deadline"))):
-        yield ("deadline",), f"is in minutes. Write {match[1]}min, or {match[1]}ms."
+        yield ("deadline",), f"is read as minutes. Specify {match[1]}min or {match[1]}ms."
     for name in ("alias", "version"):
         alias = str(spec.get(name)).removeprefix("@")
         if alias != "champion" and get_close_matches(alias.lower(), ["champion"], cutoff=0.87):
-            yield (name,), f"names the alias {alias!r}. Did you mean champion?"
+            yield (name,), f"refers to alias {alias!r}. Did you mean champion?"
     for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
-            yield ("cron",), f"has {part}, which acts like */{size}: the step exceeds its range."
+            yield ("cron",), f"step {part} is out of range and acts like */{size}."
     steps = (resource.spec.get("rollout") or {}).get("steps")
     if steps and steps[0] < 1 and steps[-1] <= 1:
-        yield ("rollout", "steps"), f"are in percent, so the last one is only {steps[-1]:g}%."
+        yield ("rollout", "steps"), f"are percentages, so the last step is only {steps[-1]:g}%."
     if resource.kind == "Monitor" and not resource.spec["window"]:
         yield ("window",), "is 0, so the monitor has no rows to check. Use a value such as 30d."
     if resource.kind == "Monitor" and not resource.spec["columns"]:
-        yield ("columns",), "is empty, so the monitor compares nothing. Remove the field."
+        yield ("columns",), "is empty, so no columns are monitored. Remove the field."
     if resource.kind == "Rule" and not resource.spec["budget"]:
         yield ("budget",), "is 0, so the rule never acts."
     yield from bare_number_warnings(spec, readable_spec(resource.kind, resource.spec))
@@ -93,7 +93,7 @@ def _find_ambiguous_durations(value: Any, path: FieldPath = ()) -> Iterator[tupl
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             yield from _find_ambiguous_durations(item, (*path, key))
     elif path[-1] in _LONG_DURATION_FIELDS and (match := re.fullmatch(r"(\d+) ?m", str(value))):
-        yield path, f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months."
+        yield path, f"is read as minutes. Use {match[1]}min, or {30 * int(match[1])}d for months."
 
 
 def _effect_of_blank(resource: Resource, path: FieldPath) -> str:
@@ -104,5 +104,7 @@ def _effect_of_blank(resource: Resource, path: FieldPath) -> str:
         default = default.get(str(part)) if isinstance(default, dict) else default[part]
     is_printable = isinstance(default, str | int | float) and default != ""
     return (
-        f"it is {json.dumps(default, ensure_ascii=False)}" if is_printable else "it has no effect"
+        f"it defaults to {json.dumps(default, ensure_ascii=False)}"
+        if is_printable
+        else "it has no effect"
     )

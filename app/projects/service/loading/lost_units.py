@@ -16,7 +16,10 @@ _DURATION_FUNCTIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", 
 
 
 def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) -> Iterator[str]:
-    """Yields a warning for each lost unit. ``variables`` holds the module's final globals."""
+    """Yields a warning for each expression that drops a duration's unit.
+
+    ``variables`` contains the module's globals after execution.
+    """
     match node:
         case ast.Call(ast.Name("int" | "round")):
             return  # an explicit conversion to microseconds
@@ -28,12 +31,12 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
             _infer_type(left, variables) is float and _infer_type(right, variables) is Duration
         ):
             number, duration = ast.unparse(left), ast.unparse(right)
-            hint = f"Write the duration first: ({duration}) * ({number})."
+            hint = f"Put the duration first: ({duration}) * ({number})."
             if not isinstance(operator, ast.Mult):
                 hint = f"Apply the duration to the expression instead, as in x / ({duration})."
             yield (
-                f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number based on "
-                f"microseconds, because a float on the left drops the unit. {hint}"
+                f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number computed from "
+                f"microseconds: a duration loses its unit if the left operand is a float. {hint}"
             )
     for child in ast.iter_child_nodes(node):
         yield from lost_unit_warnings(file, child, variables)

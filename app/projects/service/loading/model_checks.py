@@ -38,7 +38,7 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
     except (BadInput, DefinitionError) as error:
         raise BadInput(f"{prefix}: spec.settings: {error.what}", error.hint) from None
     return [
-        f"{prefix}: its settings are only checked when it runs, because the code of "
+        f"{prefix}: settings cannot be validated until run time, because the code for model "
         f"{schedule.spec['family']} is not in this project."
     ]
 
@@ -70,7 +70,7 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
     if kind != "quantiles" and tuple(model.quantiles) != default_levels:
         yield 'quantiles= has no effect without answer="quantiles".'
     if kind != "probability" and gates.max_calibration_error is not None:
-        yield f"max_calibration_error= is for probabilities, but the model predicts {kind}."
+        yield f"max_calibration_error= requires probabilities, but the model predicts {kind}."
     bounds = (
         bound for name in ("train", "validate", "test") for bound in _period(model.split, name)
     )
@@ -83,7 +83,7 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
         limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
     for name, limit in limits.items():
         if limit is not None and 1 < limit <= 100:
-            yield f"{name}= is a fraction. For {limit:g}%, write {limit / 100:g}."
+            yield f"{name}= must be a fraction. For {limit:g}%, use {limit / 100:g}."
 
 
 def _period(split: object, name: str) -> Sequence[object]:

@@ -88,7 +88,7 @@ def load_paths(
         raise BadInput(
             f"found no definition, model or resource to apply in {', '.join(empty_paths)}",
             " ".join(warnings)
-            or "Pass the project's directory. This also deletes removed resources.",
+            or "Pass the project's directory. Applying a directory also deletes removed resources.",
         )
     warnings += [f"{path} has no definition, model or resource to apply" for path in empty_paths]
     if not paths:
@@ -129,7 +129,9 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
         return _load_python(path.resolve(), earlier)
     if path.suffix.lower() in YAML:
         return _load_file(path.resolve(), _read_yaml(path.resolve()))
-    raise BadInput(f"{path} is neither Python nor YAML", "Pass a directory, a .py or a .yaml file.")
+    raise BadInput(
+        f"{path} is not a Python or YAML file", "Pass a directory, or a .py or .yaml file."
+    )
 
 
 def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
@@ -329,7 +331,7 @@ def _project_name(resources: Iterable[Resource], directory: Path) -> str:
         )
         raise BadInput(
             f"{directory} defines {len(projects)} projects: in {' and in '.join(locations)}",
-            "Keep one resource of kind Project.",
+            "Define only one Project resource.",
         )
     return projects[0].name if projects else directory.name
 

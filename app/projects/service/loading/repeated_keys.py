@@ -60,7 +60,7 @@ def _collision_warnings(file: Path, entries: list[_Entry]) -> Iterator[str]:
         if ast.dump(previous) != ast.dump(value):
             yield (
                 f"{file}:{previous.lineno}: the key {key.value!r} is defined again in line "
-                f"{key.lineno}, and only that one is used. Remove or rename one of them."
+                f"{key.lineno}; only the latter is used. Remove or rename one of them."
             )
 
 
@@ -114,7 +114,7 @@ def _is_read(name: str, loop: ast.For) -> bool:
 def _same_key_warning(file: Path, key: ast.expr, variable: str) -> str:
     return (
         f"{file}:{key.lineno}: the key {ast.unparse(key)} does not depend on {variable}, so only "
-        f"the last value is used. Put {variable} in the key."
+        f"the last value is used. Include {variable} in the key."
     )
 
 

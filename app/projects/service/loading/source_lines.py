@@ -34,7 +34,7 @@ def definition_location(file: Path, definition: Definition) -> str:
 
 
 def _last_location(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
-    """Returns ``file:line`` for the last matching node, since a duplicate comes last."""
+    """Returns ``file:line`` for the last matching AST node, so errors point at a duplicate."""
     try:
         tree = ast.parse(file.read_text(encoding="utf-8"))
     except (OSError, RecursionError, SyntaxError, UnicodeDecodeError):

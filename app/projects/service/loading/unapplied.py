@@ -27,8 +27,8 @@ from tondo.features.values.naming import short_name
 
 FAMILY = "ModelFamily"
 MOVE_MODEL_HINT = "Define each model as MODEL in its own models/NAME/model.py file."
-BIND_DEFINITION_HINT = "Assign it to its own variable, or put it in a flat list or dict."
-_CONFLICT_HINT = "Another file defines it differently. Keep only one of the two."
+BIND_DEFINITION_HINT = "Assign the definition to a variable, or put it in a flat list or dict."
+_CONFLICT_HINT = "Another file has a conflicting definition. Remove one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
 _INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see the syntax error."
@@ -139,7 +139,7 @@ def ineffective_code(file: Path) -> Iterator[str]:
             if ast.dump(previous) != ast.dump(call):
                 yield (
                     f"{file}:{previous.lineno}: {kind}/{name} is defined again in line "
-                    f"{call.lineno}, and only that one is applied. Remove or rename one of them."
+                    f"{call.lineno}; only the latter is applied. Remove or rename one of them."
                 )
 
 
@@ -166,7 +166,7 @@ def _import_hint(file: Path, directory: Path) -> str:
     if parts[0] in sys.stdlib_module_names:
         return f"{move}. It cannot be imported, because {parts[0]} is a standard library module."
     # A star import also works if the file imports definitions.py in turn.
-    return f"{move}, or end it with: from {'.'.join(parts)} import *"
+    return f"{move}, or append this line: from {'.'.join(parts)} import *"
 
 
 def _project_files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
@@ -186,7 +186,7 @@ def _paths_overlap(folder: Path, other: Path) -> bool:
 
 
 def _is_test(file: Path) -> bool:
-    """Checks whether a file is a pytest module. ``ab_test.py`` may define a view instead."""
+    """Checks whether a file is a pytest module, rather than project code like ``ab_test.py``."""
     if file.name.endswith("_test.py"):
         return "def test" in _read_text(file)
     return file.match("test_*.py") or file.name == "conftest.py"
@@ -318,7 +318,10 @@ def _scan_resources(
     if not _RESOURCE.search(text):
         return
     stem = file.name.partition(".")[0]
-    hint = f"Only .yaml and .yml files directly in {directory} are read: save as {stem}.yaml there."
+    hint = (
+        f"Only .yaml and .yml files directly in {directory} are read. "
+        f"Save the file there as {stem}.yaml."
+    )
     # An editor may have saved changes to deployment.yaml as deployment.yaml.txt.
     is_misnamed = file.parent == directory and file.suffix.lower() != ".json"
     try:

@@ -19,7 +19,7 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
         match node:
             case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if name in _MODIFIERS:
                 yield (
-                    f"{file}:{node.lineno}: {name}() returns a changed copy, which is not used. "
+                    f"{file}:{node.lineno}: {name}() returns a modified copy that is discarded. "
                     "Assign the result."
                 )
     for name, line in _find_late_mutations(tree).items():
