@@ -16,7 +16,7 @@ else:
 
 
 class AutomationMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for schedules."""
+    """Schedule methods shared by ``Store`` and ``Remote``."""
 
     def backfill(
         self, schedule: str, span: str, *, dry_run: bool = False

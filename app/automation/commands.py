@@ -1,4 +1,4 @@
-"""``tondo runs backfill``."""
+"""The ``tondo runs backfill`` command."""
 
 from __future__ import annotations
 

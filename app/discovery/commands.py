@@ -146,6 +146,6 @@ def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_messa
     rows = page["features"]
     show_list(rows, columns, output, none=empty_message)
     if rows and (remaining := page["total"] - offset - len(rows)):
-        note(f"{remaining:,} more: use --offset {offset + len(rows)} or a larger --limit")
+        note(f"{remaining:,} more not shown: use --offset {offset + len(rows)} or a larger --limit")
     for remark in page["remarks"]:
         note(remark)

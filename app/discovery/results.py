@@ -55,7 +55,7 @@ class _Description(TypedDict):
 
 
 class DefinitionUsers(_Description):
-    """The services, models and deployments that depend on a definition, even transitively."""
+    """The services, models and deployments that directly or indirectly use a definition."""
 
     services: list[str]
     models: list[str]
@@ -169,7 +169,7 @@ class SourceDescription(ColumnReaders):
 
 @final
 class ColumnDescription(ColumnReaders):
-    """A source column or request field. Request fields omit ``dtype`` and ``table``."""
+    """Describes a source column or request field. Only columns have ``dtype`` and ``table``."""
 
     column: str
     dtype: NotRequired[str]

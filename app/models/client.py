@@ -50,7 +50,7 @@ else:
 
 
 class ModelMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for model versions."""
+    """Model registry methods shared by ``Store`` and ``Remote``."""
 
     def models(self, family: str | None = None) -> Listing[ListedModel]:
         """Lists model versions, optionally for one family."""
@@ -74,7 +74,8 @@ class ModelMethods(OperationClient):
         """Returns a model version's details.
 
         Args:
-            reference: ``FAMILY[:VERSION|@ALIAS]``. Defaults to the champion, or else the newest.
+            reference: ``FAMILY[:VERSION|@ALIAS]``. Defaults to the champion, or to the latest
+                version if the family has no champion.
         """
         return as_result(self._do(operations.show, reference=reference))
 
@@ -96,7 +97,7 @@ class ModelMethods(OperationClient):
         return as_result(self._do(operations.lineage, reference=reference))
 
     def label(self, reference: str, /, **labels: str | None) -> ModelLabels:
-        """Sets a version's labels and returns all of them. Pass None to remove a label."""
+        """Updates a version's labels and returns the full set. Pass None to remove a label."""
         return as_result(
             self._do(operations.label, reference=reference, request={"labels": labels})
         )
@@ -208,7 +209,7 @@ class ModelMethods(OperationClient):
             family: The model family to add the version to.
             file: The path of the model file.
             project: The directory with the family's code.
-            learned_until: The time of the newest training row. The model is compared with the
+            learned_until: Timestamp of the newest training row. The model is compared with the
                 champion only if it was not trained on the test rows.
             trust: Signing keys to trust, in addition to those in the settings.
             promote: Make the version champion if it passes the gates.
@@ -257,6 +258,6 @@ class ModelMethods(OperationClient):
 def _check_is_path(file: object) -> None:
     if not isinstance(file, str | os.PathLike):
         raise BadInput(
-            f"import_model takes the path of a file, not an object of type {type(file).__name__}",
+            f"import_model expects a file path, not an object of type {type(file).__name__}",
             'Save the model with joblib.dump(model, "model.joblib"), and pass that path.',
         )

@@ -1,4 +1,4 @@
-"""``tondo models``: the model registry."""
+"""The ``tondo models`` commands, which manage the model registry."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ _COLUMNS: Columns[ListedModel] = {
     "OWNER": lambda row: row["owner"],
 }
 
-_NO_MODELS = "There are no models yet. Train one: tondo train MODEL"
+_NO_MODELS = "No models yet. Train one: tondo train MODEL"
 
 
 @app.command("list")
@@ -81,7 +81,9 @@ def list_models(
 def search(
     conditions: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[CONDITION]…", help="E.g. 'auc>0.7', team=eta or alias=champion."),
+        typer.Argument(
+            metavar="[CONDITION]…", help="Filters such as 'auc>0.7', team=eta or alias=champion."
+        ),
     ] = None,
     sort: Annotated[
         str, typer.Option(metavar="NAME", help="Sort by a metric (best first) or a parameter.")
@@ -153,7 +155,10 @@ def lineage(reference: Reference, output: OutputOption = Output.table) -> None:
 def label(
     reference: Reference,
     labels: Annotated[
-        list[str], typer.Argument(metavar="NAME=VALUE…", help="Labels to set; NAME= removes one.")
+        list[str],
+        typer.Argument(
+            metavar="NAME=VALUE…", help="Labels to set. An empty value removes the label."
+        ),
     ],
     output: OutputOption = Output.table,
 ) -> None:
@@ -169,7 +174,7 @@ def label(
 def show(reference: Reference, output: OutputOption = Output.table) -> None:
     """Show one model version.
 
-    Defaults to the champion, or else the newest version.
+    Defaults to the champion, or to the latest version if the family has no champion.
     """
     with usage():
         data = current_client().model(reference)
@@ -226,7 +231,10 @@ def compare(
         primary |= {"low": result["low"], "high": result["high"]}
         columns = {**columns, "95 %": _format_interval}
         if not result["low"] <= (primary["difference"] or 0) <= result["high"]:
-            note("The metrics come from different test sets. Only the interval uses a shared one.")
+            note(
+                "The metrics come from different test sets. Only the confidence interval "
+                "was computed on the same rows."
+            )
         note(_difference_text(result))
     show_list(rows, columns, output, none="Neither version has any metrics.")
 
@@ -306,7 +314,7 @@ def prune(
     }
     if output is Output.table:
         show_list(data["versions"], columns, output, none="No versions are old enough to prune.")
-    what = f"{format_count(data['packages'], 'package')} with {data['bytes'] / 1e6:,.1f} MB"
+    what = f"{format_count(data['packages'], 'package')} ({data['bytes'] / 1e6:,.1f} MB)"
     text = f"would delete {what}" if data["packages"] else "nothing to delete"
     if data["packages"] and not dry_run:
         if not yes:
@@ -421,7 +429,8 @@ def import_model(
     model_output: Annotated[
         str,
         typer.Option(
-            metavar="NAME,…", help="The output to serve, or one for each part of the prediction."
+            metavar="NAME,…",
+            help="The model output to serve. For a multi-part prediction, list one per part.",
         ),
     ] = "",
 ) -> None:
@@ -476,7 +485,10 @@ def predict(
     ] = "event_time",
     run_id: Annotated[str, typer.Option("--run", help="ID of this prediction run.")] = "",
     part: Annotated[
-        str, typer.Option(metavar="query|item", help="Output one tower's embeddings instead.")
+        str,
+        typer.Option(
+            metavar="query|item", help="Output this tower's embeddings instead of predictions."
+        ),
     ] = "",
     output: OutputOption = Output.table,
     written: Any = None,
@@ -488,12 +500,12 @@ def predict(
         note(remark)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
-    text = f"{result['rows']:,} rows by {version} into {target} (run {result['run']})"
+    text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"
     show_one(result, output, lambda: text)
 
 
 def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
-    """Returns the table columns, with PRUNED only if a version was pruned."""
+    """Returns the table columns, including PRUNED only if any version was pruned."""
     pruned: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
 
@@ -504,7 +516,7 @@ def _import_text(result: TrainingResult | ImportedModel) -> str:
         return train_text(result)
     origin = result["origin"]
     source = (
-        f"{origin['version']} of {origin['key']}"
+        f"{origin['version']} from the installation with key {origin['key']}"
         if origin
         else "already registered in this installation"
     )
@@ -545,7 +557,7 @@ def _format_details(data: ModelDetails) -> str:
     """Formats a version's metadata and metrics. Long lists appear only in YAML and JSON."""
     inputs = dict(data["inputs"])
     if "features" in inputs:
-        inputs["features"] = f"{len(data['inputs']['features'])} of service {data['service']}"
+        inputs["features"] = f"{len(data['inputs']['features'])} from service {data['service']}"
     if "left_out" in inputs:
         inputs["left_out"] = format_omitted_features(data["inputs"]["left_out"])
     fields = {k: v for k, v in data.items() if k not in _CUSTOM_FORMAT_FIELDS}

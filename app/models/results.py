@@ -58,13 +58,16 @@ class _Provenance(TypedDict):
 
 
 class ModelProvenance(_Provenance):
-    """The code, data and libraries behind a version; ``parents`` are version numbers."""
+    """The code, data and libraries that produced a version, with parent version numbers."""
 
     parents: list[int]
 
 
 class ModelSources(_Provenance):
-    """The code, data and libraries behind a version; ``parents`` are ``FAMILY:VERSION``."""
+    """The code, data and libraries that produced a version.
+
+    Each entry in ``parents`` has the form ``FAMILY:VERSION``.
+    """
 
     parents: list[str]
 
@@ -156,7 +159,7 @@ class ModelDifference(TypedDict):
 
 
 class ModelLabels(TypedDict):
-    """All labels of a version after a change."""
+    """A model version's complete set of labels after an update."""
 
     version: str
     labels: dict[str, str]
@@ -164,7 +167,10 @@ class ModelLabels(TypedDict):
 
 @final
 class ListedAliasMove(TypedDict):
-    """An alias change. ``previous`` is null for a new alias, and ``to`` for a removed alias."""
+    """An entry in a family's alias history.
+
+    ``previous`` is null if the alias was created, and ``to`` is null if it was removed.
+    """
 
     at: str
     alias: str
@@ -210,7 +216,10 @@ class ModelPruningCandidate(TypedDict):
 
 
 class ModelPruningResult(TypedDict):
-    """The number and size of packages to delete; ``freed`` (bytes) is absent in a dry run."""
+    """The number and total size of the packages selected for pruning.
+
+    ``freed`` is the number of bytes deleted. It is omitted in a dry run.
+    """
 
     versions: list[ModelPruningCandidate]
     packages: int
@@ -240,7 +249,10 @@ class RebuiltModel(TypedDict):
 
 
 class CompressionVariant(TypedDict):
-    """A variant's metric, its ``loss`` against the original, and its CPU time per row in µs."""
+    """The evaluation result for a compressed model variant.
+
+    ``loss`` is the drop in the metric relative to the original model. CPU time is in µs per row.
+    """
 
     variant: str
     value: float | None

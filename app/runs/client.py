@@ -30,7 +30,7 @@ _POLL_S = 0.5
 
 
 class RunMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for training runs."""
+    """Training run methods shared by ``Store`` and ``Remote``."""
 
     def train(
         self,
@@ -163,7 +163,7 @@ class RunMethods(OperationClient):
         origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
         if origin and owner == detect_project(Path.cwd()) and self._is_other_code(Path(origin)):
             _log.warning(
-                "warning: this trains the applied code (%s), not the code in this folder. To "
+                "warning: training uses the applied code (%s), not the code in this folder. To "
                 "use this folder, add: --project .",
                 origin,
             )

@@ -190,7 +190,7 @@ def _resolve_project(platform: Platform, who: Identity, run: RunRequest, archive
         alternative = ""
         if family.origin or latest:
             alternative = (
-                "To train with the code that the platform already has, run this outside the "
+                "To train with the previously applied code, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
         folder = project_upload_dir(platform.home, run.run_id)
@@ -199,7 +199,7 @@ def _resolve_project(platform: Platform, who: Identity, run: RunRequest, archive
         return project_of(Path(family.origin))
     if latest is not None:
         return latest
-    what = f"the code of {family.name} is not on the platform's machine"
+    what = f"the code for model {family.name} is not on the server"
     try:
         authorize_code_upload(platform.settings, who, family.project)
     except Forbidden as refusal:

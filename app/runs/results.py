@@ -159,7 +159,7 @@ class RunComparison(TypedDict):
 
 
 class PredictionCosts(TypedDict, total=False):
-    """The total CPU time and cost of ``predictions`` predictions. Empty if not profiled."""
+    """The CPU time and cost for a given number of predictions. Empty if not profiled."""
 
     predictions: int
     cpuSeconds: float

@@ -22,7 +22,7 @@ class TopicCounts(TypedDict):
 
 
 class StreamWorkerHealth(TypedDict):
-    """The latest metrics of a partition's worker; ``failing`` is its current error, or empty."""
+    """A stream worker's latest metrics. ``failing`` contains its current error, if any."""
 
     failing: str
     is_starting: bool
@@ -70,7 +70,7 @@ class StreamDetails(ListedStream):
 
 
 class ReplayRejection(TypedDict):
-    """A rejection reason and the number of messages that still fail with it after a replay."""
+    """A rejection reason and the number of replayed messages rejected for that reason."""
 
     reason: str
     messages: int

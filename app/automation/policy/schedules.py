@@ -51,11 +51,11 @@ def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) 
         return Wait(f"the next run is at {format_time(due)}")
     last_due = latest_time(spec.cron, spec.timezone, due, now)
     if now - last_due < MISSED_AFTER:
-        return Begin(f"it was due at {format_time(last_due)}")
+        return Begin(f"a run was due at {format_time(last_due)}")
     missed = f"the run at {format_time(last_due)} was missed"
     if spec.missed == "skip":
         return Skip(f"{missed}; the schedule skips missed runs")
-    return Begin(f"{missed}, so it runs now")
+    return Begin(f"{missed}; starting a catch-up run")
 
 
 def decide_by_changes(
@@ -71,7 +71,7 @@ def decide_by_changes(
     latest run, and ``last_trained`` is the start of the latest run that was not killed.
     """
     if last_started is None:
-        return Begin("it has not trained yet")
+        return Begin("the schedule has never run")
     changed_inputs = [
         name for name, at in changes.items() if last_trained is None or at > last_trained
     ]

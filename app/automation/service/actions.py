@@ -32,7 +32,7 @@ Train = Callable[[RunRequest], None]
 
 @dataclass(frozen=True, slots=True)
 class RuleActions:
-    """Executes rule actions. ``is_heard`` is true if alerts have a receiver."""
+    """Executes rule actions. ``is_heard`` is true if an alert receiver is configured."""
 
     catalog: Catalog
     gallery: Registry
@@ -75,14 +75,14 @@ class RuleActions:
         return f"{firing.run} was started"
 
     def _promote(self, rule: Resource, firing: Firing) -> str:
-        summary = f"it is now {firing.alias}"
+        summary = f"the version is now {firing.alias}"
         moves = self.gallery.entries(after=firing.moves)
         if any((move.actor, move.action) == (rule.address, "move_alias") for move in moves):
             return summary
         version = self.gallery.get(firing.family, firing.version)
         current = aliases_of(self.gallery.history(firing.family)).get(firing.alias)
         if current == firing.version:
-            return f"it was already {firing.alias}"
+            return f"the version was already {firing.alias}"
         if current is not None and current > firing.version:
             raise Conflict(f"{firing.alias} already points to the newer version {current}")
         self._check_not_reverted(firing, firing.alias)
@@ -102,7 +102,7 @@ class RuleActions:
         if not pinned:
             raise Conflict(
                 f"no deployment of {firing.family} is pinned to a version number",
-                "Set version: NUMBER in a deployment, or use then: promote to move an alias.",
+                "Set version: NUMBER in a deployment, or use the promote action instead.",
             )
         older = [each for each in pinned if numbers[each.address] < firing.version]
         to_update = [each for each in older if not self._was_pinned(each, firing)]

@@ -28,7 +28,7 @@ class Backfill:
     times: tuple[int, ...]
 
     def train(self, moment: int, advance: ProgressCallback) -> ScheduleBackfillRun:
-        """Trains for one scheduled time. Failures are returned, so later runs continue."""
+        """Trains a model for one scheduled time. Failures are returned rather than raised."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
         request = RunRequest(
             self.spec.family,
@@ -71,10 +71,13 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
         if is_same_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name
             hint = f"Wait for it to finish: tondo runs follow {name}"
-            raise Conflict(f"this schedule's run {name} has not finished", hint)
+            raise Conflict(f"scheduled run {name} has not finished", hint)
     times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
     if not times:
-        raise BadInput(f"Schedule/{schedule} is never due in this range", "Check its cron field.")
+        raise BadInput(
+            f"Schedule/{schedule} has no scheduled runs in this time range",
+            "Check the schedule's cron expression.",
+        )
     split = load_project_model(platform, model_file(platform, spec.family)).split
     if not isinstance(split, RollingSplit):
         raise BadInput(

@@ -113,6 +113,6 @@ def check_for_stuck_jobs(platform: Platform) -> None:
     cluster, cutoff = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
     if cluster is not None and (stuck := chores_started_before(cluster, cutoff)):
         raise Unavailable(
-            f"the job {stuck[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
+            f"job {stuck[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
             f"other jobs of the same kind. To stop it, run: ray job stop {stuck[0]}"
         )

@@ -62,7 +62,7 @@ class Chores:
             report(name, None)  # it may have been failing before it was disabled
 
     def __call__(self) -> Mapping[str, int]:
-        """Runs the due tasks. Returns a count of 1 for each task that started work."""
+        """Runs the tasks that are due. Returns ``{name: 1}`` for each task that started work."""
         started = {}
         for name, due in self._due.items():
             now, (interval, chore) = self._clock.now(), self._chores[name]
@@ -102,8 +102,8 @@ class MonitorScheduler:
         due = [monitor for time, monitor in sorted(times, key=itemgetter(0)) if time <= now]
         if not due:
             return False
-        quick = [each for each in due[1:] if _is_quick(each)] if _is_quick(due[0]) else []
-        names = [each.resource.name for each in (due[0], *quick[: _MONITOR_BATCH_SIZE - 1])]
+        quick_checks = [each for each in due[1:] if _is_quick(each)] if _is_quick(due[0]) else []
+        names = [each.resource.name for each in (due[0], *quick_checks[: _MONITOR_BATCH_SIZE - 1])]
         if not self.check(names):
             return False
         for name in names:
@@ -138,14 +138,14 @@ def _has_no_result(monitor: StoredResource) -> bool:
 
 
 def _lost_check_detail(monitor: StoredResource) -> dict[str, object]:
-    """Returns the status fields to add if a monitor's last job left no result.
+    """Returns the status fields to add if a monitor's last job exited without a result.
 
     A single lost job is not reported, because a platform restart can cause it.
     """
     if not _has_no_result(monitor):
         return {}
     failures = int(monitor.status.detail.get("failures") or 0) + 1
-    problem = {"problem": "its job keeps exiting without a result"} if failures > 1 else {}
+    problem = {"problem": "the job keeps exiting without a result"} if failures > 1 else {}
     return {"failures": failures, **problem}
 
 
@@ -157,9 +157,10 @@ def _is_quick(monitor: StoredResource) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class AdaptationScheduler:
-    """Starts rebalancing the traffic of at most one experiment per call.
+    """Schedules traffic rebalancing for experiments, starting at most one job per call.
 
-    ``adapt`` returns whether the job started. A failure waits for the next interval.
+    The ``adapt`` callback returns whether the job started. A failed job is retried at the next
+    interval.
     """
 
     catalog: Catalog

@@ -24,11 +24,15 @@ Key = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Firing:
-    """A pending or completed action (``then``) that a rule triggered for a model version.
+    """A pending or completed action that a rule triggered for a model version.
 
-    ``changes`` and ``moves`` are the catalog and model registry positions before the action; the
-    rule's later changes belong to this firing. ``run`` is the run ID to use for retraining.
-    ``tries`` counts failures.
+    Attributes:
+        then: The action to execute.
+        changes: The catalog's log position before the action. Any later change by the rule is
+            attributed to this firing.
+        moves: The model registry's log position before the action.
+        run: The run ID to use for retraining.
+        tries: The number of failed attempts.
     """
 
     then: str
@@ -49,7 +53,7 @@ class Firing:
 
 @dataclass(frozen=True, slots=True)
 class RuleCursor:
-    """A rule's cursor: the ``event`` log has been processed up to ``position``.
+    """Tracks how far a rule has read its event log.
 
     For scheduled rules, ``position`` is the last scheduled time (UTC µs), and ``family`` is the
     last family processed, or empty once all are done. For ``scope``, see ``scope_of``.
@@ -147,7 +151,7 @@ class RuleEventFeed:
             due = latest_time(spec.cron, spec.timezone, next_due, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
         pending = [family for family in families if self.selects(rule, spec, family)]
-        text = f"was checked, as scheduled for {format_time(due)}"
+        text = f"was due for a scheduled check at {format_time(due)}"
         end = replace(cursor, position=due, family="")
         events = [
             (RuleEvent(0, due, SCHEDULE, family, text=text), replace(end, family=family))
@@ -162,7 +166,7 @@ def rule_key(rule: StoredResource) -> Key:
 
 
 def scope_of(rule: StoredResource, spec: RuleSpec) -> str:
-    """Serializes a rule's scope. An edited rule resumes if its scope is unchanged."""
+    """Serializes a rule's scope. An edited rule retains its cursor if the scope is unchanged."""
     times, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
     return json.dumps([rule.resource.project, spec.given, labels, spec.when, *times])
 

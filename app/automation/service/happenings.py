@@ -23,9 +23,13 @@ class Registry(Gallery, Audit, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RuleEvent:
-    """A log entry with the timestamp ``at`` (UTC µs). Rules ignore it if ``event`` is empty.
+    """A log entry that can trigger a rule.
 
-    ``version`` defaults to the family's newest version. ``alert`` is the alert kind.
+    Attributes:
+        at: The entry's timestamp (UTC µs).
+        event: The event type. Rules ignore entries with an empty type.
+        version: The model version. Defaults to the family's newest version.
+        alert: The alert kind, for alert events.
     """
 
     position: int

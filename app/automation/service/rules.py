@@ -94,7 +94,7 @@ class Rules:
             return False
 
     def _poll(self, rule: StoredResource, spec: RuleSpec) -> bool:
-        """Processes new events; returns whether the rule acted."""
+        """Processes a rule's new events, and returns whether the rule fired."""
         rule, cursor = self._load_cursor(rule, spec)
         has_acted = cursor.firing is not None
         if has_acted:
@@ -126,7 +126,7 @@ class Rules:
     def _load_cursor(
         self, rule: StoredResource, spec: RuleSpec
     ) -> tuple[StoredResource, RuleCursor]:
-        """Loads the rule's cursor. After a scope change, only later events count."""
+        """Loads the rule's cursor. If the rule's scope changed, earlier events are skipped."""
         cursor, scope = rule_cursor(rule), scope_of(rule, spec)
         if cursor and rule.status.observed_generation == rule.generation:
             return rule, replace(cursor, scope=scope)
@@ -138,7 +138,7 @@ class Rules:
         cursor = RuleCursor(
             spec.when, self.feed.start(rule, spec, cursor), firing=firing, scope=scope
         )
-        text = "no matching event has happened yet"
+        text = "no matching event has occurred yet"
         return self._save(rule, cursor, Condition(WAITED, True, spec.when, text))
 
     def _still_applies(self, rule: StoredResource, spec: RuleSpec, firing: Firing | None) -> bool:
@@ -174,14 +174,14 @@ class Rules:
             outcome = evaluate(spec.only_if, facts_of(version, champion, now, event.alert))
             reason += f"; {outcome.text}" if outcome.text else ""
             if not outcome.holds:
-                return f"{reason}, so only_if does not hold"
+                return f"{reason}, so the only_if condition is not met"
         limits = RetrainingPolicy(0, spec.cool_down, spec.budget, spec.budget_window)
         if limit_reason := rate_limit_reason(
             self._action_times(rule, spec)[version.family], limits, now
         ):
             return f"{reason}, but {limit_reason}"
         if spec.dry_run:
-            return f"{reason}; it would {spec.then}, but this is a dry run"
+            return f"{reason}; skipped the {spec.then} action because this is a dry run"
         return Firing(
             then=spec.then,
             alias=spec.alias,
@@ -219,7 +219,7 @@ class Rules:
         return None if number is None else self.gallery.get(version.family, number)
 
     def _action_times(self, rule: StoredResource, spec: RuleSpec) -> Mapping[str, list[int]]:
-        """Returns each family's action timestamps (UTC µs), for the cooldown and budget."""
+        """Returns past action timestamps (UTC µs) by family, for use in rate limiting."""
         key = rule_key(rule), rule.generation
         if key not in self._action_history:
             times = self._action_history[key] = defaultdict[str, list[int]](list)

@@ -48,7 +48,7 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(frozen=True, slots=True)
 class Schedules:
-    """Reconciles training schedules on each call; ``start`` starts a training job."""
+    """Reconciles training schedules, using the ``start`` callback to submit jobs."""
 
     platform: Platform
     catalog: Catalog
@@ -143,7 +143,7 @@ class Schedules:
             "job": job_of(name),
             "why": f"{schedule.resource.address}: {reason}",
         }
-        status = run_status(PENDING, "its job is starting", now, {"by": schedule.resource.address})
+        status = run_status(PENDING, "the job is starting", now, {"by": schedule.resource.address})
         return save_run(self.catalog, name, run_spec, status)
 
     def _start(self, schedule: StoredResource, spec: ScheduleSpec, run: StoredResource) -> None:
@@ -162,7 +162,7 @@ class Schedules:
             )
             self.start(request)
         except Exception as error:
-            what = f"its job did not start: {getattr(error, 'what', error)}"
+            what = f"the training job failed to start: {getattr(error, 'what', error)}"
             status = final_status(
                 run, FAILED, what, self.platform.clock.now(), **failure_detail(error)
             )
@@ -170,7 +170,10 @@ class Schedules:
 
 
 def due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | None:
-    """Returns the next unprocessed scheduled time. An edited schedule restarts from now."""
+    """Returns the next scheduled time that has not been processed.
+
+    If the schedule was edited, the search starts at ``now``.
+    """
     if not spec.cron:
         return None
     time = schedule.status.detail.get("next")
@@ -219,7 +222,7 @@ def _build_status(
 
 
 def _changed_at(gallery: Gallery, name: str) -> int | None:
-    """Returns when a family's newest version was created or, for an alias, when it last moved."""
+    """Returns the timestamp of a family's newest version, or of an alias's last update."""
     family, reference = read_reference(name)
     if isinstance(reference, str):
         times = [move.at for move in gallery.history(family) if move.alias == reference]

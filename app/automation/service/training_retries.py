@@ -30,7 +30,7 @@ _MIN_BACKOFF, _MAX_BACKOFF = 2 * MINUTE, HOUR
 
 @dataclass(frozen=True, slots=True)
 class TrainingRetries:
-    """Retries each transient failure, unless the family has a later run."""
+    """Retries runs that failed with a transient error, unless a newer run supersedes them."""
 
     platform: Platform
     catalog: Catalog
@@ -72,7 +72,10 @@ class TrainingRetries:
         return runs[0] if self.platform.clock.now() >= due else None
 
     def _find_trigger(self, run: StoredResource) -> StoredResource | None:
-        """Returns the schedule or rule that triggered a run, or None if since edited or deleted."""
+        """Returns the schedule or rule that triggered a run.
+
+        Returns None if that resource has since been edited or deleted.
+        """
         kind, _, name = str(run.status.detail.get("by")).partition("/")
         trigger = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None
         if trigger is None:
@@ -103,7 +106,7 @@ class TrainingRetries:
             )
             self.start(request)
         except Exception as error:
-            what = f"its job did not start: {getattr(error, 'what', error)}"
+            what = f"the training job failed to start: {getattr(error, 'what', error)}"
             self.catalog.set_status(
                 "Run", name, final_status(run, FAILED, what, now(), **failure_detail(error))
             )

@@ -34,7 +34,7 @@ class Materializations(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ViewSchedules:
-    """Reconciles view schedules on each call."""
+    """Starts scheduled materialization jobs and updates each schedule's status."""
 
     catalog: Catalog
     clock: Clock
@@ -84,8 +84,10 @@ class ViewSchedules:
                 "retry": None if is_busy or retry is None else format_time(retry),
                 "retries": retries,
             }
-        dated = tuple(condition.since(schedule.status, now) for condition in conditions)
-        status = Status(schedule.generation, phase, dated, detail)
+        timestamped_conditions = tuple(
+            condition.since(schedule.status, now) for condition in conditions
+        )
+        status = Status(schedule.generation, phase, timestamped_conditions, detail)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         return isinstance(decision, Begin)
 
@@ -93,11 +95,13 @@ class ViewSchedules:
 def _last_run_condition(
     schedule: StoredResource, view: str, outcome: JobOutcome | None
 ) -> Condition | None:
-    """Returns the last job's condition; ``outcome`` is set if a job just finished."""
+    """Builds the status condition for the last job. Pass ``outcome`` if the job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
     failure = outcome.failure
-    reason, text = (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date online")
+    reason, text = (
+        (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date in the online store")
+    )
     return Condition("LastRunSucceeded", not failure, reason, text)
 
 

@@ -24,10 +24,10 @@ from tondo.features.reading.table import TypedRows
 
 @dataclass(frozen=True, slots=True)
 class SyncPlan:
-    """The planned action for a source's files.
+    """The planned sync action for a source's files.
 
-    ``add`` loads only new files, ``update`` loads all files as changed facts, and ``replace``
-    overwrites the table.
+    ``add`` loads only new files, ``update`` reloads all files as updates to the stored values, and
+    ``replace`` overwrites the table.
     """
 
     action: Literal["nothing", "add", "update", "replace"]
@@ -86,35 +86,35 @@ def _update_remark(source: Source, command: str) -> str:
         f"The files of {source.name} have changed, or other rows were loaded after them. Features "
         "use the files' values from now on, and keys missing from the files are retained. "
         f"A model trained on {source.table} uses both the old "
-        f"and the new rows. If the files correct the earlier ones: {command} --replace all"
+        f"and the new rows. To replace the old rows instead, run: {command} --replace all"
     )
 
 
 def _retained_rows_remark(source: Source, difference: Comparison, command: str) -> str:
     return (
-        f"{source.table} keeps {rows_text(difference.missing)} from earlier loads that the files "
-        f"do not have. To keep only the rows of the files{_stream_loss_clause(difference)}: "
+        f"{source.table} keeps {rows_text(difference.missing)} from earlier loads not found in "
+        f"the current files. To keep only the rows in the files{_stream_loss_clause(difference)}: "
         f"{command} --replace all"
     )
 
 
 def _stream_loss_clause(difference: Comparison) -> str:
-    return f", and remove {rows_text(difference.streamed)} of the stream" * bool(
+    return f", and remove {rows_text(difference.streamed)} ingested from the stream" * bool(
         difference.streamed
     )
 
 
 def _ambiguous_sync_error(
-    source: Source, difference: Comparison, command: str, again: bool
+    source: Source, difference: Comparison, command: str, needs_reload: bool
 ) -> Conflict:
-    caveat = "the stored row wins if ids match"
+    caveat = "rows with an existing ID are skipped"
     if not source.event_id:
-        caveat = f"{rows_text(difference.repeated)} will count twice"
+        caveat = f"{rows_text(difference.repeated)} will be counted twice"
     return Conflict(
         f"the files of {source.name} have changed since they were loaded: they add "
-        f"{rows_text(difference.added)}, and lack {rows_text(difference.missing)} of "
+        f"{rows_text(difference.added)} and are missing {rows_text(difference.missing)} stored in "
         f"{source.table}",
-        f"To keep only the rows of the files{_stream_loss_clause(difference)}: {command} "
+        f"To keep only the rows in the files{_stream_loss_clause(difference)}: {command} "
         "--replace all\n"
-        f"To add them to the stored rows ({caveat}): {command}{' --again' * again}",
+        f"To add them to the stored rows ({caveat}): {command}{' --again' * needs_reload}",
     )

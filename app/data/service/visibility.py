@@ -96,7 +96,7 @@ def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
         return find_set(platform.home, id)
     matching = [each for each in visible_sets(platform, who) if id and each.id.startswith(id)]
     if len(matching) > 1:
-        message = f"{len(matching)} training set ids start with {id}"
+        message = f"{len(matching)} training set IDs start with {id}"
         raise BadInput(message, "Use a longer prefix.")
     if not matching:
         raise NotFound(f"training set {id!r} not found", "List them: tondo sets list")
@@ -120,7 +120,8 @@ def _infer_owner(
 ) -> set[str]:
     """Infers the owner of a training set that has no recorded creator.
 
-    Returns the project that can read its features, or an empty set unless there is exactly one.
+    If exactly one project can read its features, returns a set containing that project. Otherwise,
+    returns an empty set.
     """
     service = f"FeatureService/{training_set.service}"
     addresses = [service] if any(each.address == service for each in resources) else views

@@ -57,13 +57,13 @@ def describe(discovery: Discovery, ref: str) -> Description:
 
 
 def describe_view(discovery: Discovery, name: str) -> ViewDescription:
-    """Describes a view, even if a service has the same name. Raises NotFound with a hint."""
+    """Describes a view, ignoring any service of the same name. Raises NotFound if missing."""
     library = _library_for_view(discovery, name)
     return _describe_view(discovery, library, library.any_view(name))
 
 
 def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDescription:
-    """Describes a feature of a view, ignoring any ``@fingerprint``. Raises NotFound with a hint."""
+    """Describes a feature, ignoring any ``@fingerprint`` suffix. Raises NotFound if missing."""
     view = view.partition("@")[0]
     library = _library_for_view(discovery, view)
     definition = library.any_view(view)
@@ -71,7 +71,7 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
     row = next((row for row in rows if row["feature"] == feature), None)
     if row is None:
         hint = did_you_mean(feature, [row["feature"] for row in rows], "features")
-        raise NotFound(f"{view} has no feature {feature!r}", hint)
+        raise NotFound(f"view {view} has no feature {feature!r}", hint)
     node = f"feature/{view}:{feature}"
     return {
         **row,

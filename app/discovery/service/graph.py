@@ -71,7 +71,7 @@ def owner_addresses(node: str) -> tuple[str, ...]:
 
 
 def _is_group(node: str) -> bool:
-    """Checks whether a node is a group: a whole view, or its key and time columns."""
+    """Checks whether a node represents an entire view or a view's key and timestamp columns."""
     return node.endswith(":*") or node.startswith("events/")
 
 

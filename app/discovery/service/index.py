@@ -194,7 +194,10 @@ class FeatureIndex:
         return [related for (related,) in self._db.execute(query, {"thing": node})]
 
     def _changed_addresses(self, stamps: Stamps) -> list[str]:
-        """Lists added, deleted and changed resources, plus all request views if any changed."""
+        """Returns the addresses of added, deleted and modified resources.
+
+        If anything changed, all request views are included too.
+        """
         indexed = dict(self._db.execute("SELECT address, stamp FROM resources"))
         changed = [a for a in {**indexed, **stamps} if indexed.get(a) != stamps.get(a)]
         if not changed:
@@ -247,8 +250,8 @@ def _search_fields(row: ListedFeature) -> tuple[str, str, str, str]:
         row["ref"],
         *map(" ".join, (row["tags"], metadata, (row["expression"], *row["columns"]))),
     )
-    name, labels, description, made_of = (text.lower() for text in texts)
-    return name, labels, description, made_of
+    name, labels, description, definition = (text.lower() for text in texts)
+    return name, labels, description, definition
 
 
 def _open_database(path: Path | None) -> sqlite3.Connection:

@@ -34,7 +34,7 @@ class Discovery:
 
 @contextmanager
 def applied_features(platform: Platform) -> Iterator[Discovery]:
-    """Opens the home's index of applied features, refreshing it if needed."""
+    """Opens the search index of applied features, refreshing it if needed."""
     # Users with read-only access to the home build an index in memory.
     path = platform.home.features_index
     index_path = path if os.access(path.parent, os.W_OK) else None

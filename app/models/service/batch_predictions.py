@@ -60,14 +60,14 @@ def predict_rows(
     part: str = "",
     project: str = "",
 ) -> BatchPredictionResult:
-    """Joins point-in-time features to each row, scores it, and writes ``out``.
+    """Joins point-in-time features to the input rows, scores them, and writes the predictions.
 
-    ``spine`` and ``out`` are files or lake tables; ``format`` describes the input file. ``part``
-    selects one tower's embeddings. Tables belong to ``project``, by default the model's, and get a
-    prefix if another project uses the name.
+    ``spine`` and ``out`` are files or lake tables, and ``format`` describes the input file.
+    ``part`` selects one tower's embeddings. An output table belongs to ``project``, which defaults
+    to the model's project. Its name is prefixed if another project already uses it.
 
     Raises BadInput or NotFound for invalid input. Raises Conflict, without writing anything, if the
-    table is reserved, already has this run's predictions, or would exceed the quota.
+    table is reserved, already contains this run's predictions, or would exceed the quota.
     """
     if is_lake_table(spine):
         with platform.catalog() as catalog:
@@ -113,7 +113,7 @@ def _write_predictions(
     project: str,
 ) -> BatchPredictionResult:
     if not _RUN_ID_PATTERN.fullmatch(run):
-        raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
+        raise BadInput(f"{run!r} is not a valid run ID", "Use letters, digits, dots and dashes.")
     check_whole(version)
     digest = version.package(part)
     artifact_path = platform.artifacts().path
@@ -124,7 +124,7 @@ def _write_predictions(
     path = platform.home.reports / "predictions.parquet" if is_table else Path(out)
     if is_table:
         if out in lake.tables() and run in lake.describe(out).digests:
-            what = f"{out} already contains the predictions of run {run}"
+            what = f"{out} already contains predictions from run {run}"
             raise Conflict(what, "Pass a different ID with --run.")
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
@@ -167,7 +167,7 @@ def _write_predictions(
 
 
 def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:
-    """Raises BadInput if rows lack a timestamp that a source on the table requires."""
+    """Raises BadInput if the table backs a source and any row is missing a required timestamp."""
     resources = catalog.resources("Source")
     sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
     for source in (each for each in sources if isinstance(each, Source)):
@@ -186,8 +186,12 @@ def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table
 
 
 def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
-    """Returns lineage markers. An empty origin marks rows written by an earlier release."""
-    marks = origin_summary_entry(Origin(spine if is_lake_table(spine) else "", family=family))
+    """Builds the snapshot summary entries that record where the predictions came from.
+
+    If the table contains predictions from a release that did not record lineage, an empty origin is
+    added for those rows.
+    """
+    entries = origin_summary_entry(Origin(spine if is_lake_table(spine) else "", family=family))
     if out in lake.tables():
         table = lake.describe(out)
         if (
@@ -195,8 +199,8 @@ def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, st
             and OUTPUT_COLUMNS[1] in table.schema.names
             and not origins_from_summary(table.summary)
         ):
-            marks |= origin_summary_entry(Origin())
-    return marks
+            entries |= origin_summary_entry(Origin())
+    return entries
 
 
 def is_lake_table(name: str) -> bool:

@@ -33,7 +33,7 @@ _CORRUPTION_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, Runtim
 
 
 class BundleRecord(TypedDict):
-    """A serialized model version. ``held`` is its gate failure, if any."""
+    """A serialized model version. ``held`` is the reason it failed its gates, if it did."""
 
     version: dict[str, Any]
     held: str
@@ -117,15 +117,15 @@ def open_bundle(file: Path) -> Iterator[Bundle]:
         raise type(error)(f"{file.name} was rejected: {error.what}", error.hint) from None
     except _CORRUPTION_ERRORS as error:
         raise DamagedData(
-            f"{file.name} was rejected: it is damaged ({error})", _REEXPORT_HINT
+            f"{file.name} was rejected: the file is corrupt ({error})", _REEXPORT_HINT
         ) from None
 
 
 def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     if any(each.compress_type not in _COMPRESSION_METHODS for each in archive.infolist()):
-        raise DamagedData("it uses an unsupported compression method", _REEXPORT_HINT)
+        raise DamagedData("unsupported compression method", _REEXPORT_HINT)
     if _SIGNATURE not in archive.namelist():
-        raise BadInput("it is not signed", "Create the file with tondo models export.")
+        raise BadInput("the file is not signed", "Create the file with tondo models export.")
     content = _read_entry(archive, _RECORD)
     try:
         signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE)))
@@ -133,7 +133,7 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     except (TypeError, ValueError):
         is_signed = False
     if not is_signed:
-        raise DamagedData("it was altered after it was signed", _REEXPORT_HINT)
+        raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
     if record["format"] != FORMAT:
         raise BadInput(
@@ -144,7 +144,7 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
 
 def _read_entry(archive: zipfile.ZipFile, name: str) -> bytes:
     if archive.getinfo(name).file_size > _MAX_RECORD_BYTES:
-        raise BadInput(f"its entry {name} is larger than {_MAX_RECORD_BYTES / 1e6:.0f} MB")
+        raise BadInput(f"archive entry {name} is larger than {_MAX_RECORD_BYTES / 1e6:.0f} MB")
     return archive.read(name)
 
 

@@ -54,7 +54,7 @@ def compress(
             "Train it with smaller layers: --set hidden=[32]",
         )
     limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
-    advance("find the inputs", 0, 0)
+    advance("load inputs", 0, 0)
     with recorded_run(platform, version) as run:
         context = RunContext(
             run.model,
@@ -103,7 +103,7 @@ def _register_variant(
     best: Variant,
     advance: ProgressCallback,
 ) -> TrainingResult:
-    """Registers a variant in a new run, with the original's rows and gates."""
+    """Registers a variant in a new run, reusing the original version's data and gates."""
     lineage, run_id = version.lineage, new_run_id(version.family)
     folder = platform.home.training / run_id
     folder.mkdir(parents=True)

@@ -44,7 +44,7 @@ def measure_difference(
         what = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(what, "Compare versions that were trained on the same label.")
     packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
-    advance("find the rows", 0, 0)
+    advance("load test rows", 0, 0)
     with recorded_run(platform, newer) as run:
         trainer = LazyTrainer(partial(in_process_trainer, run.model))
         context = RunContext(
@@ -97,8 +97,10 @@ def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Pa
     return load_package(artifacts.path(version.digest), version.digest)
 
 
-def _score(package: Package, test: Split) -> Outcomes:
-    return outcomes(test, package.open_runtime().predict(package.prepare_table(test.table)))
+def _score(package: Package, test_split: Split) -> Outcomes:
+    return outcomes(
+        test_split, package.open_runtime().predict(package.prepare_table(test_split.table))
+    )
 
 
 def _ignore_progress(_: object) -> None:

@@ -41,7 +41,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
     with platform.gallery() as gallery, platform.catalog() as catalog:
         version = find_version(gallery, reference)
         if has_active_run(catalog, version):
-            what = f"the run of {version.name} has not finished, so its gates are still pending"
+            what = f"the training run for {version.name} has not finished, so gates are pending"
             raise Conflict(what, "Wait for the run to finish.")
         failure = gate_failure(catalog, version)
     check_whole(version)
@@ -94,15 +94,17 @@ def import_version(
     with open_bundle(file) as bundle:
         if bundle.signer not in trusted_keys:
             raise BadInput(
-                f"it is signed by {bundle.signer}, which is not trusted here",
+                f"signing key {bundle.signer} is not trusted",
                 "If that is the sender's key, add --trust KEY, or set models.trusted_keys.",
             )
         try:
             source = from_data(bundle.record["version"])
         except DamagedData:  # the signature is valid, so this is not corruption
-            raise BadInput("it was written by a later release", "Upgrade Tondo.") from None
+            raise BadInput(
+                "the file was written by a newer Tondo release", "Upgrade Tondo."
+            ) from None
         if source.family != family:
-            raise BadInput(f"it is a version of {source.family}, not of {family}")
+            raise BadInput(f"the exported version belongs to family {source.family}, not {family}")
         # Extract on the artifact disk, which has the most space.
         platform.home.artifacts.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".part-", dir=platform.home.artifacts) as scratch:
@@ -138,7 +140,7 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
 
 
 def _build_imported_version(source: ModelVersion, bundle: Bundle) -> ModelVersion:
-    """Returns the version without installation-specific numbers, labels and times."""
+    """Converts an exported version for import, resetting installation-specific fields."""
     source_lineage = source.lineage
     origin: ModelOrigin = {
         "version": source.name,

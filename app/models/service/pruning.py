@@ -46,7 +46,7 @@ class PruningCandidate:
 
 @dataclass(frozen=True, slots=True)
 class PruningPlan:
-    """A pruning plan. ``left`` holds packages left over from an interrupted prune."""
+    """A pruning plan. ``left`` lists the packages orphaned by an interrupted prune."""
 
     before: int
     old: tuple[PruningCandidate, ...]
@@ -72,7 +72,11 @@ class PruningPlan:
 
 
 def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
-    """Finds versions older than ``older_than`` µs, except each family's newest ``keep``."""
+    """Selects the model versions to prune.
+
+    Candidates must be older than ``older_than`` µs. The ``keep`` most recent versions in each
+    family are always retained.
+    """
     cutoff, artifacts = platform.clock.now() - older_than, platform.artifacts()
     find_usage, reasons, orphaned = (
         _usage_lookup(platform),
@@ -136,8 +140,9 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
 def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     """Returns a function that maps a version to the resource using it, or to "" if unused.
 
-    All versions of a family are in use while it trains. So are versions in the prediction log,
-    because their packages are needed to interpret the logged features.
+    A version counts as in use while its family has an active training run. It also counts as in use
+    if it appears in the prediction log, because its package is needed to interpret the logged
+    features.
     """
     with platform.catalog() as catalog:
         resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
@@ -186,7 +191,7 @@ def _version_numbers(data: Any) -> Iterator[int]:
 
 
 def _digests(data: Any) -> Iterator[str]:
-    """Yields the package digests in a status, including previously deployed families'."""
+    """Yields all package digests in a status, including those of previously deployed models."""
     if isinstance(data, Mapping):
         if isinstance(data.get("digest"), str):
             yield data["digest"].partition("/")[0]

@@ -49,7 +49,7 @@ from tondo.training.trainers.named_outputs import rebuild_mode
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RecordedRun:
-    """The inputs of a version's run: its model file and rows, plus a scratch folder."""
+    """The restored model file and training data for a version, plus a scratch directory."""
 
     file: Path
     model: CanvasModel
@@ -67,7 +67,7 @@ def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[Recorded
     lineage = version.lineage
     if "imported" in lineage.parameters:
         raise BadInput(
-            f"{version.name} was not trained here, but imported from "
+            f"{version.name} cannot be rebuilt because it was imported from "
             f"{lineage.parameters['imported']}",
             "Import that file again: tondo models import",
         )
@@ -105,7 +105,7 @@ def _missing_input_error(version: ModelVersion, what: str, hint: str) -> NotFoun
 def _restore_train_step(
     platform: Platform, version: ModelVersion, model: CanvasModel
 ) -> CanvasModel:
-    """Restores the version's train step. A distilled model needs its teacher."""
+    """Restores the version's ``train`` step, including the teacher if the model was distilled."""
     parameters = version.lineage.parameters
     if STUDENT_OF not in parameters:
         return model
@@ -114,7 +114,7 @@ def _restore_train_step(
     if SERVED_ROWS in parameters:
         raise _missing_input_error(
             version,
-            "it was trained on served rows, which are not retained",
+            "the variant was trained on served rows, which are not retained",
             f"Create a new variant: tondo models compress {teacher.name} --register",
         )
     package = load_package(platform.artifacts().path(teacher.digest), teacher.digest)
@@ -163,7 +163,9 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
         if served_path.exists():
             return served_path
         raise _missing_input_error(
-            version, f"its file of served rows is missing: {served_path}", "Retrain the model."
+            version,
+            f"the file containing its served rows is missing: {served_path}",
+            "Retrain the model.",
         )
     try:
         training_set = load_training_set(platform.home.training_sets / id)
@@ -173,8 +175,8 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
         ) from None
     if training_set.erased:
         raise Conflict(
-            f"{version.name} cannot be rebuilt: rows of its training set {id}, or their source "
-            "events, were erased",
+            f"{version.name} cannot be rebuilt: rows or source events in its training set {id} "
+            "were erased",
             "Retrain the model on the remaining data.",
         )
     if training_set.path.exists() and file_digest(training_set.path) == training_set.digest:
@@ -198,7 +200,7 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
     if changed:
         raise _missing_input_error(
             version,
-            f"its package is missing, and {', '.join(changed)} has been redefined",
+            f"the model package is missing, and {', '.join(changed)} has been redefined",
             "Restore the package, or the definitions that the version was trained with.",
         )
     return plan
@@ -209,7 +211,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
 
     Raises DamagedData if the result differs, as well as the errors of ``recorded_run``.
     """
-    advance("find the inputs", 0, 0)
+    advance("load inputs", 0, 0)
     with recorded_run(platform, version) as run, retraining_slot(platform, version, run):
         ports = RunPorts(
             MemoryGallery(platform.clock),
@@ -266,7 +268,7 @@ def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: P
     max_difference = difference_from_recorded(scores_of(stored), scores_of(rebuilt.samples()))
     if not math.isfinite(max_difference):
         return ""
-    rows = f"; their predictions of {stored.num_rows} sample rows"
+    rows = f"; predictions on {stored.num_rows} sample rows"
     if max_difference <= RECORDED_TOLERANCE:
         return f"{rows} are the same up to rounding"
     return f"{rows} differ by up to {max_difference:.2g}"

@@ -214,7 +214,7 @@ def move_alias(
         if check_gates:
             with platform.catalog() as catalog:
                 if has_active_run(catalog, version):
-                    what = f"the run of {version.name} has not finished"
+                    what = f"the training run for {version.name} has not finished"
                     hint = "Wait for the run to finish, or add --force and --reason."
                     raise Conflict(f"{what}, so its gates are still pending", hint)
                 block_reason = gate_block_reason(catalog, gallery, version)
@@ -235,7 +235,7 @@ def move_alias(
 def label(
     platform: Platform, reference: str, labels: Mapping[str, str | None], who: str
 ) -> ModelLabels:
-    """Sets a version's labels and returns all of them. None removes a label."""
+    """Updates a version's labels and returns the full set. A value of None removes the label."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
     with control(platform, who) as commands:
@@ -264,13 +264,13 @@ def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
     ]
 
 
-def aliases_as_of(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]:
+def aliases_as_of(history: Sequence[AliasMove], timestamp: int) -> list[AliasAtTime]:
     """Returns the version that each alias pointed to at a timestamp (UTC µs)."""
     names = sorted({move.alias for move in history})
     return [
-        {"alias": name, "version": number, "at": format_time(moment)}
+        {"alias": name, "version": number, "at": format_time(timestamp)}
         for name in names
-        if (number := registry.alias_at(history, name, moment)) is not None
+        if (number := registry.alias_at(history, name, timestamp)) is not None
     ]
 
 

@@ -75,15 +75,15 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
 
 
 def find_quota_violation(
-    quotas: DataQuotas, project: str, usage: DataUsage, addition: IncomingData, now: int
+    quotas: DataQuotas, project: str, usage: DataUsage, incoming: IncomingData, now: int
 ) -> QuotaViolation | None:
     """Returns the violation that would take longest to clear, or None if the data fits."""
     violations = [
         violation
         for address, quota in quotas.items()
         for violation in (
-            _check_row_limit(quota.rows_per_day, address, project, usage, addition.rows, now),
-            _check_storage_limit(quota.stored_gb, address, project, usage, addition.bytes),
+            _check_row_limit(quota.rows_per_day, address, project, usage, incoming.rows, now),
+            _check_storage_limit(quota.stored_gb, address, project, usage, incoming.bytes),
         )
         if violation is not None
     ]
@@ -96,7 +96,7 @@ def _check_row_limit(
     if limit is None or not rows or usage.rows + rows <= limit:
         return None
     if limit == 0:
-        message = f"project {project} may not receive any rows ({address})"
+        message = f"project {project} is not allowed to ingest rows ({address})"
         return QuotaViolation(message, f"{RAISE_QUOTA.capitalize()}.")
     if rows > limit:
         return QuotaViolation(
@@ -108,7 +108,7 @@ def _check_row_limit(
     hours, minutes = divmod(-(-wait_s // 60), 60)
     return QuotaViolation(
         f"project {project} has received {usage.rows:,} of {limit:,} rows in the last 24 hours "
-        f"({address}), which leaves no room for {rows:,} more",
+        f"({address}); {rows:,} more would exceed the quota",
         f"Try again in {f'{hours} h ' if hours else ''}{minutes} min, or {RAISE_QUOTA}.",
         wait_s,
     )
@@ -129,13 +129,13 @@ def _check_storage_limit(
     if limit_gb is None or usage.bytes + max(size, 1) <= limit_gb * GB:
         return None
     message = (
-        f"project {project} has {_format_gb(usage.bytes)} of {limit_gb:,g} GB in the "
+        f"project {project} uses {_format_gb(usage.bytes)} of {limit_gb:,g} GB in the "
         f"lake ({address})"
     )
     if size:
-        message += f", which leaves no room for {_format_gb(size)} GB more"
+        message += f"; another {_format_gb(size)} GB would exceed the quota"
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
-        hint = f"Try again in a minute, when the latest events are compressed, or {RAISE_QUOTA}."
+        hint = f"Try again in a minute, after recent events are compressed, or {RAISE_QUOTA}."
         return QuotaViolation(message, hint, MINUTE // SECOND)
     if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
         hint = (
@@ -144,7 +144,7 @@ def _check_storage_limit(
             f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
         )
         return QuotaViolation(message, hint)
-    hint = f"Retrying will not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
+    hint = f"Retrying will not help. Set keep= on a source to expire old rows, or {RAISE_QUOTA}."
     return QuotaViolation(message, hint)
 
 

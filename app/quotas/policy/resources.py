@@ -64,7 +64,8 @@ def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
         for address, quota in quotas_of(quotas, name).items():
             if quota.tier is not None and tier < min(quota.tier, previous.get(name, 4)):
                 raise QuotaTooSmall(
-                    f"project {name} is limited to tier {quota.tier} ({address}), not {tier}",
+                    f"project {name} is limited to tier {quota.tier} ({address}), "
+                    f"but requests tier {tier}",
                     f"Set tier: {quota.tier} in project.yaml, or ask an operator.",
                 )
 

@@ -42,10 +42,10 @@ class _Partition:
     def events_since(self, start: int) -> int:
         return max(self.end - self.log.offset_at(self.number, start), 0)
 
-    def bytes_after(self, landed: int, start: int) -> int:
-        """Estimates the size of the events after offset ``landed`` and timestamp ``start``."""
+    def bytes_after(self, committed_offset: int, start: int) -> int:
+        """Estimates the size of events after ``committed_offset`` and timestamp ``start``."""
         # Duplicates never reach the lake, so without a time bound they would count forever.
-        count = min(self.end - landed, self.events_since(start))
+        count = min(self.end - committed_offset, self.events_since(start))
         if count <= 0:
             return 0
         sample = self.log.read(self.number, self.end - count, _EVENT_SAMPLE_SIZE)
@@ -57,8 +57,11 @@ class _Partition:
 class _Definitions:
     """A project's tables and streams at one catalog revision.
 
-    ``tables`` covers the project's sources and ``all_tables`` covers all sources. ``logs`` maps
-    prediction logs to projects. ``running`` lists the ``streams`` that were not deleted.
+    Attributes:
+        tables: The tables that belong to the project's sources.
+        all_tables: The tables that belong to any source.
+        logs: Maps each prediction log to its project.
+        running: The subset of ``streams`` that has not been deleted.
     """
 
     revision: str
@@ -170,7 +173,7 @@ class UsageMeter:
 
 
 def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
-    """Returns the daily rows and storage of each project that a data quota applies to."""
+    """Returns the daily row count and storage usage for each project under a data quota."""
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Source", "ModelFamily")}
     with closing(UsageMeter(platform)) as meter:
@@ -205,9 +208,9 @@ def _sources_with_projects(resources: Iterable[Resource]) -> list[tuple[str, Sou
 
 
 def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
-    """Returns the project's sources that are the most recent owner of a table or stream.
+    """Returns the project's sources that currently own, or last owned, a table or stream.
 
-    Deleting a source leaves its data behind, so deleted ones count too.
+    Deleted sources are included, because their data remains in storage.
     """
     latest = {
         getattr(each, field): (owner, each) for owner, each in sources if getattr(each, field)

@@ -59,21 +59,21 @@ class EventQuotas:
         limit, Conflict if the quota is exhausted, and Unavailable if usage cannot be measured.
         """
         if not quotas:
-            if budget := self._budgets.get(project):
-                budget.expire()  # the cached usage will not include these events
+            if tracker := self._budgets.get(project):
+                tracker.expire()  # the cached usage will not include these events
             yield
             return
-        budget = self._budgets.setdefault(project, _QuotaTracker(self._platform, project))
-        budget.reserve(quotas, batch)
+        tracker = self._budgets.setdefault(project, _QuotaTracker(self._platform, project))
+        tracker.reserve(quotas, batch)
         try:
             yield
         finally:
-            budget.finish(batch)
+            tracker.finish(batch)
 
     def close_idle(self) -> None:
         """Closes the usage meters of projects that have stopped sending events."""
-        for budget in list(self._budgets.values()):
-            budget.close_if_idle()
+        for tracker in list(self._budgets.values()):
+            tracker.close_if_idle()
 
 
 class _QuotaTracker:
@@ -154,7 +154,7 @@ def _add(left: IncomingData, right: IncomingData) -> IncomingData:
 
 
 def _violation_error(violation: QuotaViolation) -> TondoError:
-    hint = f"{violation.hint} No event was appended."
+    hint = f"{violation.hint} No events were appended."
     if violation.wait_s:
         return OverQuota(violation.what, hint, violation.wait_s)
     return (TooLargeForQuota if violation.is_too_large else QuotaUsedUp)(violation.what, hint)

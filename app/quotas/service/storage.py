@@ -29,7 +29,7 @@ from tondo.features.reading.table import TypedRows
 
 @dataclass(frozen=True, slots=True)
 class StorageQuota:
-    """Checks new data against a project's quotas. All checks pass if it has no quota."""
+    """Checks new data against a project's row and storage quotas, if any are set."""
 
     platform: Platform
     project: str
@@ -49,7 +49,7 @@ class StorageQuota:
         return cls.of(platform, "" if stored is None else stored.resource.project)
 
     def check(self, addition: IncomingData) -> None:
-        """Raises Conflict if the addition would exceed a quota."""
+        """Raises Conflict if the incoming data would exceed a quota."""
         if not self.quotas:
             return
         with closing(UsageMeter(self.platform)) as meter:
@@ -60,8 +60,8 @@ class StorageQuota:
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
         """Raises Conflict if storing the tables would exceed a quota."""
-        if self.quotas and (addition := _measure_tables(tables)).rows:
-            self.check(addition)
+        if self.quotas and (incoming := _measure_tables(tables)).rows:
+            self.check(incoming)
 
     def check_files(self, files: Sequence[TypedRows]) -> None:
         """Raises Conflict if loading the files would exceed a quota."""
@@ -77,8 +77,8 @@ class StorageQuota:
     ) -> None:
         """Raises Conflict if the files' new rows and dead letters would exceed a quota.
 
-        With ``span``, all rows count as new. ``reading`` takes ``format`` and ``needed``, like
-        ``ingest``.
+        If ``span`` is set, all rows count as new. The ``format`` and ``needed`` keyword arguments
+        have the same meaning as in ``ingest``.
         """
         if not self.quotas:
             return

@@ -1,4 +1,4 @@
-"""``tondo runs``: training runs."""
+"""The ``tondo runs`` commands, which inspect and cancel training runs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,9 @@ def list_runs(
     model: Annotated[str | None, typer.Argument(help="Filter by model family.")] = None,
     where: Annotated[
         list[str] | None,
-        typer.Option(metavar="CONDITION", help="E.g. 'auc>0.7' or by=robin; may be repeated."),
+        typer.Option(
+            metavar="CONDITION", help="A filter such as 'auc>0.7' or by=robin; may be repeated."
+        ),
     ] = None,
     sort: Annotated[
         str, typer.Option(metavar="NAME", help="Sort by a metric, parameter or other value.")
@@ -112,7 +114,7 @@ def cancel(run: Run, output: OutputOption = Output.table) -> None:
     current = current_client().run(run)
     name = current["run"]
     if current["phase"] not in ACTIVE_PHASES:
-        say(f"nothing to do: {name} has ended ({current['phase'].lower()})")
+        say(f"nothing to do: {name} has already finished ({current['phase'].lower()})")
         return
     with progress(f"cancel {name}"):
         row = current_client().cancel_run(name)
@@ -131,5 +133,7 @@ def _format_comparison(names: list[str], data: RunComparison, *, show_equal: boo
         ]
     lines = align_columns([["VALUE", *names], *rows]) if rows else ["no difference"]
     if data["equal"] and not show_equal:
-        lines.append(f"{format_count(len(data['equal']), 'value')} equal (--equal lists them)")
+        lines.append(
+            f"{format_count(len(data['equal']), 'identical value')} hidden (show with --equal)"
+        )
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""``tondo train``."""
+"""The ``tondo train`` command."""
 
 from __future__ import annotations
 
@@ -114,13 +114,13 @@ def run_training(
         is_local = current_client()._is_job_driver()
         if not is_local and (reason := current_client()._why_here(model, request, project)):
             is_local = True
-            note(f"training in this process, as {reason} (--job trains on the cluster)")
+            note(f"training in this process because {reason} (use --job to train on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
         run = current_client()._run_to_completion(
             model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_detach
         )
     for view in run.get("toMaterialize", ()):
-        note(f"{view} is not online yet: tondo features materialize {view}")
+        note(f"{view} is not in the online store yet. Run: tondo features materialize {view}")
     return run
 
 
@@ -128,7 +128,7 @@ def _cancel_or_detach(run_id: str) -> None:
     """Cancels the run, after asking for confirmation if a terminal is attached."""
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
         is_terminal = sys.stdin.isatty() and sys.stderr.isatty()
-        if is_terminal and not is_confirmed(f"\nCancel the run {run_id}?"):
+        if is_terminal and not is_confirmed(f"\nCancel run {run_id}?"):
             note(f"The run continues in the background. Follow it: tondo runs follow {run_id}")
             return
     note("cancelling the run")
@@ -140,17 +140,17 @@ def train_text(done: TrainingResult | FinishedRun) -> str:
     """Formats a run's result: the version, metric and gate decision."""
     if done.get("nothingToDo"):
         return done["why"]
-    verdict = "may be promoted" if done["promotable"] else "is held"
+    verdict = "eligible for promotion" if done["promotable"] else "held back from promotion"
     value = f"{done['metric']} {format_cell(done['value'])}"
     lines = [f"{done['family']}:{done['version']}  {value}", f"{verdict}: {done['why']}"]
     if done["version"] is None:
         lines = [f"{done['family']}  {value}" if done["value"] is not None else done["family"]]
         lines += [f"{done['why']}; no version was registered"]
-    lines += [f"from the cache: {', '.join(done['cached'])}"] if done["cached"] else []
+    lines += [f"cached steps: {', '.join(done['cached'])}"] if done["cached"] else []
     lines += done["remarks"]
     lines += [f"left out: {format_omitted_features(done['leftOut'])}"] if done["leftOut"] else []
     lines += [f"{service}: {format_cell(value)}" for service, value in done["baselines"].items()]
-    lines += ["it is champion now"] if done["promoted"] else []
+    lines += ["promoted to champion"] if done["promoted"] else []
     lines += [f"no plot: {done['noPlot']}"] if done["noPlot"] else []
     lines += [f"report: {done['report']}"] if done["report"] else []
     lines += [f"evaluation: {done['page']}"] if done["page"] else []

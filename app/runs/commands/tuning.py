@@ -1,4 +1,4 @@
-"""``tondo tune``."""
+"""The ``tondo tune`` command."""
 
 from __future__ import annotations
 
@@ -48,13 +48,16 @@ def tune(
         typer.Option(
             "--set",
             metavar="K=RANGE",
-            help="Search range: 2..8, 0.01..0.3:log or hist,approx. A single value is fixed. "
-            "Default: the model's ranges.",
+            help="A parameter's search range, such as 2..8, 0.01..0.3:log or hist,approx. "
+            "A single value fixes the parameter. Default: the model's ranges.",
         ),
     ] = None,
     trials: Annotated[int, typer.Option(min=1, help="Number of trials.")] = 50,
     search: Annotated[
-        Method, typer.Option(help="Tree-structured Parzen estimator, random, or population based.")
+        Method,
+        typer.Option(
+            help="Search method: tree-structured Parzen estimator, random, or population-based."
+        ),
     ] = Method.tpe,
     asha: Annotated[bool, typer.Option("--asha", help="Stop unpromising trials early.")] = False,
     max_time: Annotated[
@@ -132,7 +135,7 @@ def _summary_lines(search: TuningSummary) -> list[str]:
 
 
 def _format_best_trial(search: TuningSummary) -> str:
-    best = f"trial {search['best']} is the best"
+    best = f"best trial: {search['best']}"
     tied_trials = [str(number) for number in search["alike"]]
     return f"{best}; statistically tied with: {', '.join(tied_trials)}" if tied_trials else best
 

@@ -74,13 +74,15 @@ class IsolatedStepRunner:
             count(ComputeTime(**orjson.loads((folder / _WORKERS).read_bytes())))
         if exceeded_limit:
             hint = f"Raise the limit in step_resources, or reduce the work in {step}."
-            raise TrainingError(f"the step {step} {exceeded_limit}", hint)
+            raise TrainingError(f"step {step} {exceeded_limit}", hint)
         if status and (folder / _ERROR).exists():
             failure = ChildFailure.decode((folder / _ERROR).read_bytes())
             error_type = Unavailable if failure.is_transient else TrainingError
             raise error_type(failure.what, failure.hint)
         if status:
-            raise TrainingError(f"the process running step {step} died", f"Read {folder / 'log'}")
+            raise TrainingError(
+                f"the process running step {step} died", f"See the log: {folder / 'log'}"
+            )
         output = values.get("output", context.folder / "package")
         shutil.rmtree(folder)
         return output.value if output else None
@@ -144,7 +146,7 @@ def _main(folder: Path) -> int:
             _run_step(folder, request)
     except Exception as error:
         traceback.print_exc()
-        what, hint = f"{type(error).__name__}: {error}", f"Read {folder / 'log'}"
+        what, hint = f"{type(error).__name__}: {error}", f"See the log: {folder / 'log'}"
         failure = ChildFailure.of(error, default_what=what, default_hint=hint)
         (folder / _ERROR).write_bytes(failure.encode())
         return 1

@@ -19,12 +19,12 @@ class Node:
     resources: Mapping[str, float]
     labels: Mapping[str, str] = field(default_factory=dict)
 
-    def holds(self, needed: Resources) -> bool:
+    def holds(self, request: Resources) -> bool:
         """Returns whether the node's total capacity satisfies a resource request."""
-        amounts = {"CPU": needed.cpus, "GPU": needed.gpus, "memory": needed.memory}
-        amounts |= {f"{_GPU_TYPE}{needed.gpu_type}": 0.001} if needed.gpu_type else {}
+        amounts = {"CPU": request.cpus, "GPU": request.gpus, "memory": request.memory}
+        amounts |= {f"{_GPU_TYPE}{request.gpu_type}": 0.001} if request.gpu_type else {}
         is_spot = self.labels.get(SPOT) == "true"
-        return needed.spot in (None, is_spot) and all(
+        return request.spot in (None, is_spot) and all(
             self.resources.get(name, 0) >= amount for name, amount in amounts.items()
         )
 
@@ -50,7 +50,7 @@ def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
             raise BadInput(
                 f"{model.family}: the step {step} requires {_format_resources(resources)}, "
                 "which no node has",
-                f"The cluster's nodes have: {capacities}. Request fewer resources, or use --local.",
+                f"Node capacities: {capacities}. Request fewer resources, or use --local.",
             )
 
 

@@ -72,7 +72,7 @@ _process = _ProcessMeter()
 
 @contextmanager
 def track_usage(file: Path) -> Iterator[Usage]:
-    """Adds the block's compute time to ``file``, every few seconds and on exit."""
+    """Measures a block's compute time, adding it to ``file`` periodically and on exit."""
     usage, stop = Usage(load_usage(file) or ComputeTime()), threading.Event()
 
     def save() -> None:
@@ -105,7 +105,7 @@ def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
 
 
 def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
-    """Yields (family, compute time) for training outside a run, from ``since`` (UTC µs) on."""
+    """Yields (family, compute time) for training done outside a run since a UTC µs timestamp."""
     for started_at, family, file in _unrecorded_files(home):
         if started_at >= since and (time := load_usage(file)) is not None:
             yield family, time

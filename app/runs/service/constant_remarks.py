@@ -1,4 +1,4 @@
-"""Warns about constants in a model's conditions that match no rows."""
+"""Warns when a model's expressions compare a column to a constant that matches no rows."""
 
 from __future__ import annotations
 

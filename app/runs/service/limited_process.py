@@ -26,7 +26,7 @@ def run_limited(
     ``time_limit`` is in µs. ``memory`` is in bytes and includes child processes. 0 means no limit.
     The subprocess is killed if the caller is interrupted.
     """
-    started = time.monotonic()
+    start_time = time.monotonic()
     with log.open("wb") as output:
         process = subprocess.Popen(
             command, stdout=output, stderr=subprocess.STDOUT, env=with_tondo_on_path(os.environ)
@@ -35,7 +35,7 @@ def run_limited(
             while True:
                 with suppress(subprocess.TimeoutExpired):
                     return process.wait(_POLL_INTERVAL_S), ""
-                if time_limit and time.monotonic() - started > time_limit / SECOND:
+                if time_limit and time.monotonic() - start_time > time_limit / SECOND:
                     return 1, f"exceeded its time limit of {duration(time_limit)}"
                 if memory and tree_resident_bytes(psutil.Process(process.pid)) > memory:
                     return 1, f"exceeded its memory limit of {memory / 1e9:g} GB"

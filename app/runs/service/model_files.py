@@ -41,8 +41,8 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
             return _find_model_file(platform, family, [uploaded])
         if origin is None or origin.exists():
             raise error from None
-        what = f"the file of the model {family!r} no longer exists: {origin}"
-        raise NotFound(what, "Apply its project from its new path: tondo apply PATH") from None
+        what = f"the source file for model {family!r} no longer exists: {origin}"
+        raise NotFound(what, "If the project has moved, apply it again: tondo apply PATH") from None
 
 
 def latest_uploaded_project(platform: Platform, family: str) -> Path | None:

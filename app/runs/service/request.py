@@ -45,11 +45,11 @@ class RunRequest:
         sample: The sample size to train on. No version is registered.
         if_new: Skip training if a version already has the same inputs.
         search: The hyperparameter search to run first.
-        fill: Replaces missing values for a ``file`` that does not support them.
-        learned_until: The time (UTC µs) of the ``file``'s newest training row, if known.
-        positive_class: The ``file``'s class whose probability is returned.
-        classes: The family's classes in the ``file``'s order.
-        model_output: The ``file``'s outputs to serve.
+        fill: The fill value for missing inputs, if the imported model cannot handle them.
+        learned_until: The timestamp (UTC µs) of the imported model's newest training row.
+        positive_class: The class whose probability the imported model returns.
+        classes: The family's classes in the imported model's output order.
+        model_output: The imported model's outputs to serve.
     """
 
     family: str
@@ -74,7 +74,7 @@ class RunRequest:
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
             raise BadInput(
-                "a partial or sampled run creates no version to promote",
+                "cannot promote a partial or sampled run: no version is registered",
                 "Remove --promote, or remove --to and --sample.",
             )
         if self.sample:

@@ -81,8 +81,8 @@ class RowSource:
         """Builds the training frame from the prediction log. Baselines share this frame."""
         if self.sample:
             raise BadInput(
-                f"{self.model.family} trains on served features, which are not joined",
-                "Remove --sample: without a join, training on all rows is fast.",
+                f"sampling is not supported: {self.model.family} trains on served features",
+                "Remove --sample. Served features need no join, so training on all rows is fast.",
             )
         self.report(Progress("read the prediction log"))
         plan = plans[self.model.service]
@@ -97,7 +97,11 @@ class RowSource:
     def _join_frames(
         self, plans: Mapping[str, ServicePlan], required_plans: Sequence[ServicePlan]
     ) -> dict[str, TrainingFrame]:
-        """Joins the widest service first; services with a subset of its columns need no join."""
+        """Builds a training frame for each service with a point-in-time join.
+
+        The service with the most columns is joined first, so that services that use a subset of
+        those columns can reuse the result.
+        """
         lake = self.platform.lake()
         rows, sources = spine_table(self.model, lake), self.platform.library().sources()
         spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)

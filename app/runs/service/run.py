@@ -125,9 +125,10 @@ class ProgressFormatter:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A training run and its dependencies. ``recorded_inputs`` skips the feature join.
+    """A training run and its dependencies.
 
-    ``code`` is the digest and Git state of the model's code at load time.
+    If ``recorded_inputs`` is set, the feature join is skipped. ``code`` is the digest and Git state
+    of the model's code at load time.
     """
 
     platform: Platform
@@ -338,7 +339,7 @@ class Run:
         return self._with_label(inputs, version)
 
     def _with_label(self, inputs: RunInputs, champion: ModelVersion | None) -> RunInputs:
-        """Adds the label definition, and any change from the champion's label, to the inputs."""
+        """Adds the label definition to the inputs, noting if it differs from the champion's."""
         definition = ", ".join(
             f"{name}={format_feature(label)}" if name else format_feature(label)
             for name, label in self.model.spine.labels().items()

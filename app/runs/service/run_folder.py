@@ -55,9 +55,9 @@ def last_activity(folder: Path) -> int:
 
 
 def settle(folder: Path, cancelled_by: str = "") -> str:
-    """Atomically decides whether a run registers its version or is canceled.
+    """Atomically resolves the race between committing and canceling a run.
 
-    The first caller wins. Returns who canceled the run, or "" if it registers.
+    The first caller wins. Returns the user who canceled the run, or "" if the run was committed.
     """
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / _END
@@ -92,7 +92,7 @@ def commit(folder: Path) -> None:
 
 @contextmanager
 def cancellable(folder: Path) -> Iterator[None]:
-    """Raises Cancelled in the block soon after someone cancels the run.
+    """Context manager that raises Cancelled in the ``with`` block if the run is canceled.
 
     Only the main thread can be interrupted. In other threads, the run stops at ``commit``.
     """
@@ -157,4 +157,4 @@ def _watch_for_cancellation(folder: Path, stop: threading.Event) -> None:
 
 
 def _cancellation_error(folder: Path, user: str) -> Cancelled:
-    return Cancelled(f"the run {folder.name} was cancelled by {user}; no version was registered")
+    return Cancelled(f"run {folder.name} was cancelled by {user}; no version was registered")

@@ -9,10 +9,11 @@ from tondo.app.operations.project_lookup import projects_by_family, resource_pro
 
 
 def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
-    """Returns the ID for a new run, or "" if none was requested. Raises Conflict if it is taken.
+    """Allocates the requested run ID, or returns "" if no ID was requested.
 
-    The ID is prefixed with the family if another project already uses it, or if it starts with
-    another project's family name. Schedules and rules look up their runs by ID prefix.
+    The family name is prepended if another project already uses the ID, or if the ID starts with
+    another project's family name, because schedules and rules look up runs by ID prefix. Raises
+    Conflict if the resulting ID is already in use.
     """
     if not requested:
         return ""

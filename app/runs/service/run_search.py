@@ -47,7 +47,7 @@ def read_condition(text: str) -> tuple[str, str, str]:
     """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
     parts = _CONDITION.fullmatch(text)
     if parts is None:
-        hint = "Format it as NAME OP VALUE, like auc>0.7. Operators: = != < <= > >= ~ (contains)."
+        hint = "Use NAME OP VALUE, for example auc>0.7. Operators: = != < <= > >= ~ (contains)."
         raise BadInput(f"{text!r} is not a valid condition", hint)
     name, op, value = parts.groups()
     return name, op, value
@@ -70,7 +70,7 @@ def value_of(run: Mapping[str, Any], name: str) -> Any:
 
 
 def compare(runs: Sequence[RunDetails]) -> RunComparison:
-    """Splits the runs' fields into differing and equal values."""
+    """Compares runs field by field, separating differing fields from identical fields."""
     flat_runs = [dict(_flatten({name: run.get(name) for name in _COMPARED_FIELDS})) for run in runs]
     all_names = dict.fromkeys(name for each in flat_runs for name in each)
     names = sorted(all_names, key=lambda name: _COMPARED_FIELDS.index(name.partition(".")[0]))
@@ -111,7 +111,7 @@ def _matches(name: str, value: Any, op: str, text: str) -> bool:
 
 
 def _to_comparable(name: str, *values: Any) -> list[Any]:
-    """Converts values to one comparable type: time, number or string."""
+    """Coerces values to a common type for comparison: timestamp, number or string."""
     if name == _TIME_FIELD:
         return [parse_time(value) for value in values]
     try:

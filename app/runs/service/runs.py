@@ -146,17 +146,17 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     Returns its final state. A run that was already registering its version still succeeds.
     """
     folder, cluster = platform.home.training / name, platform.cluster()
-    by = settle(folder, whoami())
+    actor = settle(folder, whoami())
     deadline = time.monotonic() + _CANCEL_TIMEOUT_S
     while is_run_active(folder) and time.monotonic() < deadline:
         time.sleep(_POLL_S)
-    if by and cluster is not None:
+    if actor and cluster is not None:
         ray_jobs.stop(cluster, job_of(name))
     try:
         with platform.catalog() as catalog:
             run = current_state(platform, catalog.get("Run", name))
     except NotFound:  # the run was canceled before it was recorded
-        return {"run": name, "phase": CANCELLED, "message": f"cancelled by {by}"}
+        return {"run": name, "phase": CANCELLED, "message": f"cancelled by {actor}"}
     if run.status.phase in ACTIVE_PHASES and not is_run_active(folder):
         run = close_lost_run(platform.home, platform.settings, run)
         with control(platform, "tondo runs cancel") as commands:

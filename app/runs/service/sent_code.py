@@ -27,7 +27,10 @@ def unpack_project(
     unpack(Path(code), folder, project)
     actual = detect_project(folder)
     if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
-        what = f"the model belongs to project {project}, but the code to {actual or 'no project'}"
+        what = (
+            f"the model belongs to project {project}, "
+            f"but the uploaded code belongs to {actual or 'no project'}"
+        )
         raise BadInput(what, f"Run the command in the folder of project {project}.")
     return folder
 
@@ -52,9 +55,10 @@ def authorize_code_upload(
         raise forbidden(who, role, ANY_PROJECT)
     if project is not None and not who.may(Role.DEVELOPER, project):
         require_role(who, role, project)
-    where = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
-    what = (
-        f"this sends code to the platform, and {who.name} needs the owner role in {where} for that"
+    scope = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
+    what = f"{who.name} needs the owner role in {scope} to upload code"
+    hint = (
+        "Ask an owner to run this command, "
+        'or ask an operator to set training.sent_code to "developers".'
     )
-    hint = 'Ask an owner to run it, or an operator to set training.sent_code to "developers".'
     raise Forbidden(what, f"{hint} {alternative}".strip())

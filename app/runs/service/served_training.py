@@ -44,22 +44,22 @@ def served_frame(
     lake: Lake,
     versions: Collection[Version],
     folder: Path,
-    needed: Collection[ServicePlan] = (),
+    required_plans: Collection[ServicePlan] = (),
     sources: Collection[Source] = (),
 ) -> TrainingFrame:
     """Joins labeled rows, by request ID, to the features logged for ``versions``.
 
-    Unmatched rows are dropped. The result includes the keys and request fields that the ``needed``
-    plans read. See ``read_spine`` for ``sources``. Raises BadInput if no rows match.
+    Unmatched rows are dropped. The result includes the keys and request fields that
+    ``required_plans`` read. See ``read_spine`` for ``sources``. Raises BadInput if no rows match.
     """
-    rows, plans = spine_table(model, lake), [plan, *needed]
+    rows, plans = spine_table(model, lake), [plan, *required_plans]
     snapshot = rows.latest()
     spine = read_spine(model, rows, snapshot, plans, sources)
     tables, logged = logged_features(lake, plan, versions)
     joined = None if logged is None else _join_log(spine, model.spine.served, logged)
     if joined is None or not joined.num_rows:
         raise BadInput(
-            f"no row of {model.spine.place} matches a request in the log of service {plan.name!r}",
+            f"no row in {model.spine.place} matches a logged request for service {plan.name!r}",
             f"Store each prediction's request_id in {model.spine.served!r}.",
         )
     path = folder / "served.parquet"

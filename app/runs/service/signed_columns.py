@@ -46,8 +46,8 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
         if all(column in signature_names for column in input_names):
             return _with_order_remark(fitted, names, input_names, dataset)
         what = (
-            f"the model's signature has {join_names(names)}, but it would read the family's "
-            f"{join_names(input_names)} by position"
+            f"the model's signature lists {join_names(names)}, but the model would receive "
+            f"columns {join_names(input_names)} by position"
         )
         if any(column in signature_names for column in input_names):
             raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
@@ -71,9 +71,8 @@ def _with_order_remark(
     ):
         return fitted
     remark = (
-        f"it gets {join_names(input_names)} by name, as in training; MLflow predicts "
-        "differently, because it "
-        f"passes {join_names(names)} by position"
+        f"the model receives {join_names(input_names)} by name, as in training; MLflow "
+        f"passes {join_names(names)} by position, so its predictions will differ"
     )
     return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 

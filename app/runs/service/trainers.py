@@ -115,7 +115,7 @@ def with_unused_column_remark(
         names = [column.name for column in fitted.columns or dataset.columns]
         unused = unused_columns(names, _readable_columns(family, plan))
         unused = [name for name in unused if name not in family.left_out]
-        remark = f"it does not read the family's {join_names(unused)}" if unused else ""
+        remark = f"the model does not use these columns: {join_names(unused)}" if unused else ""
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
     return replace(model, train=train_and_report)
@@ -179,7 +179,7 @@ def _with_numeric_columns(
 
 
 def with_import_metadata(model: CanvasModel, file: Path, learned_until: int | None) -> CanvasModel:
-    """Returns the model with import metadata as its parameters, and no baselines."""
+    """Returns a copy of the model with import metadata as parameters and baselines removed."""
     parameters = {"objective": model.objective, IMPORTED: file.name}
     if learned_until is not None:
         parameters[UNTIL] = format_time(learned_until)

@@ -98,7 +98,7 @@ class EventIntake:
             return appenders[partition].append(rows) + len(rows)
 
     def settled(self, source: str) -> int:
-        """Returns a watermark (UTC µs): all earlier events are durable and no more can arrive."""
+        """Returns the watermark (UTC µs) before which the event log is complete and durable."""
         definition, now = self._source(source), self.platform.clock.now()
         with self._open_appenders(definition) as appenders:
             for appender in appenders:
@@ -140,7 +140,8 @@ class EventIntake:
         timeout_s = self.platform.settings.stream.log_timeout_s
         if not self._mutex.acquire(timeout=timeout_s):
             raise Unavailable(
-                "the event logs are not responding; no event was appended", "Send the events again."
+                "the event logs are not responding; no events were appended",
+                "Send the events again.",
             )
         try:
             name = (str(source.stream), source.partitions)

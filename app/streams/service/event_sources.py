@@ -1,4 +1,4 @@
-"""Checks whether a source accepts pushed events, so that clients do not retry in vain."""
+"""Checks whether a source accepts pushed events, so that invalid requests fail fast."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ def check_no_topic(source: Source) -> None:
     """Raises Conflict if the source consumes a Kafka topic."""
     if source.topic is not None:
         raise Conflict(
-            f"the events of {source.name} come from {source.topic}", "Publish them to that topic."
+            f"the events of {source.name} come from {source.topic}",
+            "Publish them to that topic.",
         )
 
 

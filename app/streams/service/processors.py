@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 def source_for_stream(library: Library, stream: str) -> Source:
     """Returns the source that owns a stream.
 
-    Raises NotFound if no source has the stream, and Conflict if several do.
+    Raises NotFound if no source uses the stream, and Conflict if several do.
     """
     sources = [source for source in library.sources() if source.stream == stream]
     if not sources:
@@ -89,7 +89,7 @@ def open_processor(
 def open_local_processors(
     platform: Platform, source: Source
 ) -> Iterator[tuple[StreamProcessor, int]]:
-    """Yields an in-process processor and end offset per partition, for use without a cluster.
+    """Yields a (processor, end offset) pair for each partition, for use without a cluster.
 
     Each processor is closed before the next is opened. If workers may later run on other nodes, a
     snapshot is saved for them to resume from, because the log may delete consumed events.

@@ -30,7 +30,7 @@ def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
     """Resumes all partitions. If any cannot resume, raises BadInput and makes no changes."""
     if not any(_call_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
-            f"the offsets of {name} are still valid, and moving them would lose or repeat messages",
+            f"the offsets for {name} are still valid; a reset would skip or duplicate messages",
             "Remove --from.",
         )
     results = _call_workers(platform, name, "resume", start)
@@ -45,7 +45,7 @@ def _call_workers(
     if not isinstance(source, Source) or source.topic is None:
         raise Conflict(
             f"{name} does not consume a Kafka topic",
-            "Correct its rejected rows, and load or send them again.",
+            "Fix the rejected rows, then load or send them again.",
         )
     cluster = platform.cluster()
     if cluster is None or not cluster.alive():

@@ -29,7 +29,7 @@ _HANDOVER_TIMEOUT_S = 30.0
 
 
 def eligible_nodes() -> list[str]:
-    """Returns the ids of the live serving nodes, or of all live nodes if there are none."""
+    """Returns the IDs of the live serving nodes, falling back to all live nodes."""
     live_nodes = [node for node in ray.nodes() if node["Alive"]]
     serving_nodes = [
         node
@@ -81,10 +81,10 @@ class StreamWorkers:
         """
         stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
         local_node = str(ray.get_runtime_context().get_node_id())
-        tied = bool(single_node_settings(self._platform.settings))
-        node = local_node if tied else least_loaded_node(self._placements, eligible_nodes())
+        is_pinned = bool(single_node_settings(self._platform.settings))
+        node = local_node if is_pinned else least_loaded_node(self._placements, eligible_nodes())
         self._placements[name] = node
-        return start_worker(self._platform, stream, int(partition), node=node, tied=tied)
+        return start_worker(self._platform, stream, int(partition), node=node, tied=is_pinned)
 
     def stop(self, name: str) -> None:
         """Tells a running worker to release its partition, then stops it permanently."""
@@ -107,7 +107,7 @@ def running_workers() -> list[str]:
 def worker_health(
     names: Collection[str], timeout_s: float = _CALL_TIMEOUT_S
 ) -> dict[str, StreamWorkerHealth]:
-    """Returns the health of each worker that responds in time, by name."""
+    """Returns health reports keyed by worker name, omitting workers that time out."""
     return call_workers("health", names, timeout_s)
 
 
@@ -121,7 +121,7 @@ def trace_events(result: AppendedEvents, traceparent: str) -> None:
 
 
 def call_workers(method: str, names: Collection[str], timeout_s: float) -> dict[str, Any]:
-    """Calls a method on each worker, and returns the results that arrive in time, by name."""
+    """Calls a method on each worker. Returns results keyed by worker name, omitting timeouts."""
     calls = {}
     for name in names:
         with suppress(ValueError):
