@@ -102,7 +102,7 @@ class DeploymentMethods(OperationClient):
         """Returns each feature's contribution to a served prediction.
 
         Args:
-            request_id: The response's ``request_id``. Append ``/1`` for its second row.
+            request_id: The response's ``request_id``. Append ``/N`` to select row N (zero-based).
             of: The class, target or quantile to explain. Defaults to the most likely class,
                 or to the first output.
         """

@@ -8,7 +8,7 @@ RolloutStage = TypedDict(
     "RolloutStage",
     {"arm": str, "percent": float, "for": str, "since": str | None, "until": str | None},
 )
-RolloutStage.__doc__ = "A shadow or canary stage; its times are null unless it is in progress."
+RolloutStage.__doc__ = "A shadow or canary stage. Timestamps are only set while in progress."
 
 
 class RolloutCounts(TypedDict):

@@ -51,7 +51,7 @@ def report_command(
 @app.command()
 def decide(
     name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
-    arm: Annotated[str, typer.Option(help="The arm whose version should get all traffic.")],
+    arm: Annotated[str, typer.Option(help="The arm whose version should receive all traffic.")],
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")],
     output: OutputOption = Output.table,
 ) -> None:

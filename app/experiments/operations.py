@@ -18,7 +18,7 @@ from tondo.features.system.progress import no_progress
 
 
 class Decision(BaseModel):
-    """The arm that should get all traffic, and the reason for choosing it."""
+    """A request to end an experiment, with the winning arm and the reason for choosing it."""
 
     model_config = ConfigDict(extra="forbid")
 

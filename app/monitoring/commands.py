@@ -105,7 +105,7 @@ def quality(
         show_list(scores["versions"], columns, output, none="")
         for version, remark in {r["version"]: r.get("remark") for r in scores["versions"]}.items():
             if remark:
-                note(f"version {version} is not measured: {remark}")
+                note(f"version {version} could not be evaluated: {remark}")
     else:
         show_one(scores, output, str)
 

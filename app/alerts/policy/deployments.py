@@ -61,7 +61,7 @@ def unserved_alerts(
             elapsed = now - (since if lacks_version else max(since, started_at))
             is_due = _is_refused(progress) or elapsed >= SERVING_TIMEOUT
             if lacks_version and deployment.resource.spec["family"] in training:
-                hint = "A version is being trained. To see its progress: tondo runs list"
+                hint = "A model version is being trained. To see its progress: tondo runs list"
         yield Alert(address, "unserved", reason, hint) if is_due else Unknown(address)
 
 

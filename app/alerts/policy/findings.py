@@ -65,7 +65,7 @@ Finding = Alert | Unknown
 
 
 def drift_alerts(monitors: Iterable[StoredResource]) -> Iterator[Finding]:
-    """Yields each monitor's drift alert, plus ``Unknown`` if its latest check failed."""
+    """Yields each monitor's drift alert, and ``Unknown`` if the monitor's last check failed."""
     for monitor in monitors:
         resource, detail = monitor.resource, monitor.status.detail
         if text := detail.get("alert"):
@@ -102,7 +102,7 @@ def budget_alerts(
         if rate >= FAST_BURN_RATE:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
-                f"{rate:.0f} times as many as the SLO of {target:.6g} allows"
+                f"{rate:.0f} times the rate that the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(RECENT, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
@@ -114,8 +114,8 @@ def budget_alerts(
         total = month.get(model, Counts())
         if is_budget_exhausted(total, target):
             text = (
-                f"the error budget is spent: {total.failed:,} of {total.requests:,} requests in "
-                f"{WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
+                f"the error budget is exhausted: {total.failed:,} of {total.requests:,} requests "
+                f"in {WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(WINDOW, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "spent", text, hint, pause=PAUSES["spent"])

@@ -20,10 +20,18 @@ from tondo.app.check_failures import Unknown
 
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
-    "door": (FRONT_DOOR, "door", "Requests fail until the proxy is back. Run: tondo status"),
-    "disk": (DISK, "disk", "Writes fail once the disk is full. Run: tondo lake maintain"),
-    "predictors": (PREDICTORS, "replicas", "Ray Serve replaces replicas. Run: tondo status"),
-    "catalog": (CATALOG, "catalog", "Other tools see stale tables. Run: tondo lake publish"),
+    "door": (FRONT_DOOR, "door", "Requests will fail until the proxy recovers. Run: tondo status"),
+    "disk": (DISK, "disk", "Writes will fail if the disk fills up. Run: tondo lake maintain"),
+    "predictors": (
+        PREDICTORS,
+        "replicas",
+        "Ray Serve will replace failed replicas. Run: tondo status",
+    ),
+    "catalog": (
+        CATALOG,
+        "catalog",
+        "External tools may read stale tables. Run: tondo lake publish",
+    ),
     "store": (ONLINE_STORE, "store", "Predictions are missing features. Run: tondo doctor"),
     "services": (SERVICES, "service", "To start the missing services, run: tondo up"),
 }

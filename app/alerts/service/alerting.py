@@ -152,7 +152,10 @@ class Alerting:
     def _undecided_alerts(
         self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
     ) -> list[Alert]:
-        """Returns open alerts whose check has no result. ``unknown`` lists resources by kind."""
+        """Returns the open alerts whose check was inconclusive.
+
+        ``unknown`` maps each alert kind to the resources that could not be checked.
+        """
         if not any(unknown.values()):
             return []
         decided = {(alert.resource, str(alert.kind)) for alert in current}
@@ -166,7 +169,7 @@ class Alerting:
         ]
 
     def _exists(self, address: str) -> bool:
-        """Returns whether a resource exists, assuming that it does if the catalog is down."""
+        """Returns whether a resource exists. Defaults to True if the catalog is unavailable."""
         kind, _, name = address.partition("/")
         try:
             return address in PARTS or self._catalog.find(kind, name) is not None
@@ -224,7 +227,7 @@ def silence_alerts(platform: Platform, resource: str, length: int, reason: str) 
         "kind": kind,
         "name": name,
         "action": "order",
-        "what": f"no alerts until {expiry}" if length else "alerts again",
+        "what": f"alerts silenced until {expiry}" if length else "alerts resumed",
         "actor": whoami(),
         "reason": reason,
     }

@@ -21,7 +21,7 @@ _GRACE_PERIOD = MINUTE
 
 
 class _TrainingFailure(NamedTuple):
-    """A failed automatic training run, its start time (UTC µs) and its schedule or rule."""
+    """A failed automatic training run, with its start time (UTC µs) and trigger."""
 
     at: int
     starter: StoredResource

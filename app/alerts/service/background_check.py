@@ -1,4 +1,4 @@
-"""Runs a check periodically in a thread, because it may be slow or hang."""
+"""Runs periodic checks in background threads, so that a slow check cannot block the caller."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ class BackgroundCheck(Generic[T]):
         self._lock = threading.Lock()
 
     def start(self) -> threading.Thread | None:
-        """Starts an attempt if one is due, and returns its thread."""
+        """Starts the check in a new thread if it is due, and returns that thread."""
         now = self._clock.now()
         with self._lock:
             if self._is_running and now - self._started_at >= self._timing.timeout:
-                reason = f"it did not finish within {duration(self._timing.timeout)}"
+                reason = f"the check did not finish within {duration(self._timing.timeout)}"
                 self._record(Unknown(why=reason), now)
             self._threads = [thread for thread in self._threads if thread.is_alive()]
             is_early = self._started_at <= now < self._due  # unless the clock was set back
@@ -78,12 +78,12 @@ class BackgroundCheck(Generic[T]):
             self._reported = max(self._reported, attempt)
 
     def _record(self, result: T | Unknown, now: int) -> None:
-        shortest, longest = self._timing.shortest, self._timing.longest
+        min_pause, max_pause = self._timing.shortest, self._timing.longest
         if isinstance(result, Unknown):
-            pause = backoff(self._failures, shortest, longest)
+            pause = backoff(self._failures, min_pause, max_pause)
             self._failures += 1
         else:
-            pause = min(max(_PAUSE_FACTOR * (now - self._started_at), shortest), longest)
+            pause = min(max(_PAUSE_FACTOR * (now - self._started_at), min_pause), max_pause)
             self._failures = 0
         self.result, self._due, self._is_running = result, now + pause, False
 

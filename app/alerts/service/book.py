@@ -98,11 +98,11 @@ class AlertStore:
                     existing.ended is not None and existing.ended + alert.pause <= now
                 ):
                     id = _insert(db, alert, now, ended=None, due=now if deliver else None)
-                    _record_cause(db, id, alert, known=None)
+                    _record_cause(db, id, alert, default_cause=None)
                     continue
                 # It may never have been delivered: silenced while it lasted, or no webhook yet.
                 is_new = _record_cause(
-                    db, existing.id, alert, known=None if existing.is_missed else ""
+                    db, existing.id, alert, default_cause=None if existing.is_missed else ""
                 )
                 due = now if deliver and (existing.is_missed or is_new) else existing.due
                 query = "UPDATE alerts SET text = ?, hint = ?, ended = NULL, due = ? WHERE id = ?"
@@ -180,27 +180,30 @@ def _select_alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[St
     ]
 
 
-def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None) -> bool:
+def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, default_cause: str | None) -> bool:
     """Stores an alert's cause, a fingerprint of its text that ignores numbers.
 
     Returns whether receivers need an update because they last saw a different cause or a
-    resolution. ``known`` is the default for an alert without a stored cause: None if receivers were
-    never notified, or "" if they were notified of this cause.
+    resolution.
+
+    ``default_cause`` is used for an alert without a stored cause. Pass None if receivers were never
+    notified, or "" if they were notified of this cause.
     """
     cause = " ".join(sorted(set(_WORD.findall(alert.text))))
     row = db.execute("SELECT known, is_over FROM told WHERE id = ?", (id,)).fetchone()
-    latest, is_over = row or (cause if known == "" else None, 0)
-    values = (id, cause, alert.pause, latest, is_over)
+    latest, is_resolved = row or (cause if default_cause == "" else None, 0)
+    values = (id, cause, alert.pause, latest, is_resolved)
     db.execute("INSERT OR REPLACE INTO told VALUES (?, ?, ?, ?, ?)", values)
-    return latest is not None and bool(latest != cause or is_over)
+    return latest is not None and bool(latest != cause or is_resolved)
 
 
 def _schedule_resolutions(
     db: sqlite3.Connection, kinds: Collection[str], silenced: Collection[str], now: int
 ) -> None:
-    """Schedules resolution messages for resolved alerts that receivers were notified of.
+    """Schedules "resolved" notifications for alerts that receivers already know about.
 
-    An alert that was reopened before may be flapping, so its resolution waits for the pause.
+    An alert that was previously reopened may be flapping, so its notification is delayed by the
+    alert's ``pause``.
     """
     query = (
         "SELECT id, resource, kind FROM alerts JOIN told USING (id)"

@@ -32,7 +32,7 @@ _NOTICE_TTL = timedelta(hours=1)
 
 
 class DeliveryError(Exception):
-    """A receiver did not accept an alert."""
+    """Raised when an alert cannot be delivered to a receiver."""
 
 
 class Rejected(DeliveryError):
@@ -130,7 +130,7 @@ def send_email(url: SplitResult, alert: AlertMessage) -> None:
         # The other recipients have the mail, and would get it again with every retry.
         is_final = all(code >= 500 for code, _ in refused.values())
         error = Rejected if is_final else PartlyDelivered
-        raise error(f"the server refused {', '.join(refused)}")
+        raise error(f"the mail server refused {', '.join(refused)}")
 
 
 def _build_email(addresses: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
@@ -147,7 +147,7 @@ def _build_email(addresses: Mapping[str, list[str]], alert: AlertMessage) -> Ema
 
 
 def _is_resolved(alert: AlertMessage) -> bool:
-    """Returns whether an alert is resolved. A notice has an end time but counts as firing."""
+    """Returns whether an alert is resolved. One-time notices always count as firing."""
     return bool(alert.get("ended")) and not alert.get("notice")
 
 

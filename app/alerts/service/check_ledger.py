@@ -69,7 +69,7 @@ class CheckGap:
 
     @property
     def hint(self) -> str:
-        """A hint with the command that shows the details."""
+        """A hint that suggests a command for diagnosing the failed check."""
         kind, _, name = self.resource.partition("/")
         commands = {"FeatureService": f"features check {name}", "Monitor": f"monitor check {name}"}
         return f"Run: tondo {commands.get(kind, 'status')}"
@@ -92,7 +92,7 @@ def read_checks(path: Path) -> tuple[int | None, list[CheckGap]]:
 
 
 class CheckLedger:
-    """Persists coverage gaps across restarts."""
+    """Tracks inconclusive alert checks, and persists their state across restarts."""
 
     def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
         self._path, self._exists = path, exists
@@ -141,7 +141,7 @@ class CheckLedger:
             yield Alert(address, "check", "; ".join(gap.text for gap in gaps), gaps[0].hint)
 
     def save(self, checked_at: int | None = None) -> None:
-        """Writes the file if a gap opened or closed, or if ``checked_at`` is passed."""
+        """Saves the ledger if a coverage gap opened or closed, or if ``checked_at`` is set."""
         if checked_at is None and not self._is_changed:
             return
         self._at = self._at if checked_at is None else checked_at

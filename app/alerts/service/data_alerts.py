@@ -74,7 +74,7 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
             continue
         # The owner of a shared source may have no access to the project that reads it.
         is_same_project = project == owners.get(source.name)
-        consumer = project if is_same_project else "a project that reads it"
+        consumer = project if is_same_project else "a downstream project"
         text = f"no events for more than {duration(max_age)} (freshness SLO of {consumer})"
         command = f"slo {project}".strip() if is_same_project else f"describe {address}"
         yield Alert(address, "stale", text, f"Run: tondo {command}")

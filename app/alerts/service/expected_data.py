@@ -33,7 +33,7 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
             continue
         if problems:
             owner = f" ({source.owner})" if source.owner else ""
-            hint = f"Rejected rows and their reasons are in the table {dead_letter_name(source)}."
+            hint = f"See table {dead_letter_name(source)} for the rejected rows and their errors."
             hint += f" To see when rows arrived: tondo lake history {source.table}"
             yield Alert(resource.address, "data", f"{'; '.join(problems)}{owner}", hint)
 

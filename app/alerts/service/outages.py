@@ -85,10 +85,10 @@ class OutageDetector:
             connection.getresponse().read()
             self._proxy_was_up = True
         except (OSError, HTTPException) as error:
-            started = int(cluster.started_at * SECOND) or self._started
+            started_at = int(cluster.started_at * SECOND) or self._started
             if (
                 not self._proxy_was_up
-                and self.platform.clock.now() - started < _PROXY_STARTUP_GRACE
+                and self.platform.clock.now() - started_at < _PROXY_STARTUP_GRACE
             ):
                 return Unknown(why=NO_RESULT_YET)
             return f"{cluster.http} is not responding: {error or type(error).__name__}"

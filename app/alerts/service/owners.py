@@ -1,4 +1,4 @@
-"""Uses the catalog's history to find which project owned a deleted resource's alert."""
+"""Determines alert ownership for deleted resources from the catalog's history."""
 
 from __future__ import annotations
 

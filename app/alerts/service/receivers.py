@@ -47,7 +47,7 @@ class Receiver:
 
 
 def read_receivers(settings: AlertSettings) -> list[Receiver]:
-    """Returns all receivers. An invalid address fails only that receiver's deliveries."""
+    """Returns all configured receivers. Invalid URLs are only reported at delivery time."""
     receivers = []
     if settings.webhook_url:
         receiver = _create_receiver(settings.webhook_url, "alerts.webhook_url", settings)
@@ -83,7 +83,7 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     try:
         lines = file.read_text(encoding="utf-8-sig").splitlines()
     except (OSError, UnicodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
+        reason = error.strerror if isinstance(error, OSError) else "the file is not UTF-8 text"
         return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {reason}")]
     by_line = {
         number: _create_receiver(address, f"{file}, line {number}", settings)

@@ -18,7 +18,7 @@ MAX_CHECK_AGE = MINUTE
 _GENERIC_MESSAGES = {
     CHECKS: "some checks have no result, so alerts may be missing",
     FRONT_DOOR: "the HTTP port is not responding",
-    ONLINE_STORE: "the online store is not responding, so predictions lack features",
+    ONLINE_STORE: "the online store is not responding, so predictions are missing features",
     PREDICTORS: "a replica has exited or is not responding",
     SERVICES: "the GenAI Gateway or the MLflow server is down",
 }
@@ -50,7 +50,7 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
 
 
 def unchecked_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:
-    """Returns coverage gaps as alert list rows, one per resource. They are never delivered."""
+    """Returns one display-only row for the alert list per resource with a coverage gap."""
     rows: dict[str, ListedAlert] = {}
     for gap in coverage_gaps(platform):
         is_visible = gap.is_public or can_view(gap.resource)
@@ -75,7 +75,7 @@ def unchecked_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[
 def outage_rows(
     alerts: Iterable[ListedAlert], can_view: Callable[[str], bool]
 ) -> list[ListedAlert]:
-    """Returns generic versions of the open platform alerts that the caller cannot view."""
+    """Returns redacted summaries of open platform alerts that the caller cannot view in full."""
     return [
         {
             **row,

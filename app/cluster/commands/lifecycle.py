@@ -41,7 +41,7 @@ def up(
             note("open the console: tondo console")
         variables = cluster.ray_cli_environment.items()
         assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
-        note(f"for Ray's commands: export {assignments}")
+        note(f"to use the Ray CLI, run: export {assignments}")
     if block:
         from tondo.app.cluster.service.down import await_stop
 
@@ -54,7 +54,7 @@ def up(
 def restart(
     config: Annotated[
         Path | None,
-        typer.Option("--config", help="A settings file; defaults to the one `up` used."),
+        typer.Option("--config", help="A settings file. Default: the file used by `tondo up`."),
     ] = None,
 ) -> None:
     """Restart the platform's processes, for example after an upgrade or a settings change.

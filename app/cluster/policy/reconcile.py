@@ -166,7 +166,7 @@ def reconcile(
         target = observed.targets.get(deployment.name, f"{deployment.family} has no version yet")
         owner = owners[deployment.model]
         if owner != deployment.name:
-            target = f"deployment {owner} already serves as {deployment.model}"
+            target = f"deployment {owner} already uses the model name {deployment.model}"
         before = observed.progress.get(deployment.name, RolloutProgress())
         after = advance(deployment, before, target, observed.replicas, now, staging_timeout)
         outage = describe_outage(deployment.model, after, observed.replicas)

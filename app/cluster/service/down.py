@@ -58,7 +58,7 @@ def _stop_or_detach(home: Home, cluster: Cluster, report: ProgressCallback) -> s
     """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
         home.cluster.unlink(missing_ok=True)
-        return f"down: left the cluster at {cluster.address}, which keeps running"
+        return f"down: disconnected from the cluster at {cluster.address}; it is still running"
     report("stopping Ray", 1, _STEPS)
     stopped_count = tear_down_cluster(home, cluster)
     report("done", _STEPS, _STEPS)
@@ -103,7 +103,9 @@ def _drain(cluster: Cluster, platform: Platform) -> list[str]:
     thread.start()
     while thread.is_alive() and cluster.alive():
         thread.join(_POLL_SECONDS)
-    warnings = [f"the last requests may be missing from {log_name}" for log_name in unflushed_logs]
+    warnings = [
+        f"the latest requests may be missing from {log_name}" for log_name in unflushed_logs
+    ]
     if open_jobs:
         warnings.append(f"these jobs were interrupted: {', '.join(open_jobs)}")
     return [f"warning: {warning}" for warning in warnings]

@@ -31,7 +31,7 @@ def predict(
         str, typer.Option("--json", metavar="JSON", help='{"entities": {…}, "request": {…}}')
     ] = "",
     example: Annotated[
-        bool, typer.Option("--example", help="Send a row of the training data.")
+        bool, typer.Option("--example", help="Send a sample row from the training data.")
     ] = False,
     explain: Annotated[
         bool, typer.Option("--explain", help="Show where each feature came from.")
@@ -55,7 +55,8 @@ def predict(
 
 def explain(
     request_id: Annotated[
-        str, typer.Argument(help="The request_id of a prediction; add /1 for its second row.")
+        str,
+        typer.Argument(help="The prediction's request_id. Append /N to select row N (zero-based)."),
     ],
     part: Annotated[
         str, typer.Option("--of", help="The class, target or quantile to explain.")
@@ -64,7 +65,7 @@ def explain(
 ) -> None:
     """Show how each feature contributed to a served prediction.
 
-    The contributions of all features and the base add up to the score.
+    The base value plus all feature contributions equals the score.
     """
 
     explanation = current_client().explain(request_id, of=part)
@@ -80,7 +81,7 @@ def _format_explanation(explanation: PredictionExplanation) -> str:
         [f"{row['contribution']:+.4f}", row["feature"], _format_value(row["value"])]
         for row in explanation["contributions"]
     ]
-    error = f"Sampled values, with a standard error of up to {explanation['error']:.2g}."
+    error = f"Estimated by sampling, with a standard error of up to {explanation['error']:.2g}."
     return "\n".join(
         [
             f"{explanation['model']} at {format_short_time(explanation['at'])}: "

@@ -35,10 +35,10 @@ def status(name: Name, output: OutputOption = Output.table) -> None:
     show_one(data, output, lambda: _format_status(data))
 
 
-def _action_command(order: _Action) -> Callable[..., None]:
+def _action_command(action: _Action) -> Callable[..., None]:
     def command(name: Name, reason: Reason = "") -> None:
         with usage():
-            result = current_client().rollout(name, order, reason=reason)
+            result = current_client().rollout(name, action, reason=reason)
         say(f"{result['phase']}: {result['message']}")
 
     return command
@@ -56,7 +56,7 @@ for order, meaning in _ACTION_HELP.items():
 
 @app.command()
 def undo(name: Name, reason: Reason = "") -> None:
-    """Return to the previous version, restoring the alias or pinned version number."""
+    """Revert to the previous version, restoring the alias or pinned version number."""
     with usage():
         result = current_client().rollout(name, "undo", reason=reason)
     say(f"{name} is reverting from version {result['from']} to version {result['to']}")
@@ -70,8 +70,8 @@ def check(name: Name, output: OutputOption = Output.table) -> None:
     this check automatically.
     """
     result = current_client().check_rollout(name)
-    counts = f"{result['new']:,} predictions by the new version and {result['current']:,}"
-    text = result["worse"] or result["lacks"] or f"{counts} by the current one have a known outcome"
+    counts = f"{result['new']:,} (new version), {result['current']:,} (current version)"
+    text = result["worse"] or result["lacks"] or f"predictions with a known outcome: {counts}"
     show_one(result, output, lambda: text)
 
 

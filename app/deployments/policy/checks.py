@@ -35,15 +35,18 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
             continue
         prefix = f"{resource.address} falls back to {fallback!r}"
         if fallback == model:
-            raise DefinitionError(f"{prefix}, which is itself", "Use another model or a constant.")
+            raise DefinitionError(
+                f"{prefix}, but a model cannot fall back to itself",
+                "Use another model or a constant.",
+            )
         if fallback not in deployments:
             hint = did_you_mean(fallback, [name for name in deployments if name != model], "models")
-            raise DefinitionError(f"{prefix}, which no deployment serves", hint)
+            raise DefinitionError(f"{prefix}, but no deployment serves that model", hint)
         fallback_spec = deployments[fallback][1]
         other_kind = "embedding" if fallback_spec.part else outputs.get(fallback_spec.family, "")
         if other_kind != kind:
             raise DefinitionError(
-                f"{prefix}, which returns {other_kind or 'one number'}, not {kind or 'one number'}",
+                f"{prefix}, which returns {other_kind or 'a scalar'}, not {kind or 'a scalar'}",
                 "Choose a fallback with the same output type.",
             )
         fields = request_fields(services, library, spec)
@@ -76,7 +79,7 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
         if resource.project in strict_projects and arms != {SHADOW, CANARY}:
             raise DefinitionError(
                 f"{resource.address} is in tier {STRICT_TIER}, but its rollout has no "
-                f"{'shadow' if SHADOW not in arms else 'step below 100%'}",
+                f"{'shadow stage' if SHADOW not in arms else 'step below 100%'}",
                 "Set rollout.shadow and rollout.steps.",
             )
 
@@ -96,7 +99,8 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
             continue
         if not split_fields and not plan.key_columns:
             raise DefinitionError(
-                f"{resource.address}: requests for {resource.spec['model']} have no key",
+                f"{resource.address}: requests for {resource.spec['model']} have no key "
+                "to split traffic by",
                 "Set 'by' to the request fields that identify a customer.",
             )
         _check_split_fields(
@@ -115,7 +119,7 @@ def missing_rollout_warnings(
         if resource.project in strict_projects and not resource.spec.get("rollout"):
             yield (
                 f"{resource.address} is in tier {STRICT_TIER} without a rollout: "
-                "a new version gets all traffic immediately"
+                "new versions will receive all traffic immediately"
             )
 
 

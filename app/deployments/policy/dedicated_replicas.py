@@ -34,15 +34,17 @@ class ReplicaStage(IntEnum):
 
 
 def next_stage(
-    should_run: bool, dedicated: DedicatedAppStatus | None, needs: ReplicaResources = NO_RESOURCES
+    should_run: bool,
+    dedicated: DedicatedAppStatus | None,
+    requirements: ReplicaResources = NO_RESOURCES,
 ) -> ReplicaStage | None:
     """Returns the next stage for a model's dedicated replicas, or None if no change is due.
 
-    Replicas that were started with different ``needs`` are stopped first.
+    Replicas that were started with different requirements are stopped first.
     """
     if dedicated is None:
         return ReplicaStage.THERE if should_run else None
-    should_run = should_run and dedicated.needs == needs
+    should_run = should_run and dedicated.needs == requirements
     if dedicated.state == LEAVING:
         return None
     if dedicated.is_asked:
@@ -86,9 +88,10 @@ class LoadSample:
 
 @dataclass(frozen=True, slots=True)
 class LoadState:
-    """Whether a model is busy enough for dedicated replicas.
+    """Tracks whether a model is busy enough for dedicated replicas.
 
-    ``since`` is when (µs) its load crossed the threshold for switching, or 0 if it has not.
+    ``since`` is the timestamp (µs) at which the load crossed the threshold for a state change, or 0
+    if no change is pending.
     """
 
     is_heavy: bool = False

@@ -45,14 +45,14 @@ class Stage:
         return self.arm.capitalize()
 
     def text(self, version: int) -> str:
-        """Describes the traffic that the new version gets in this stage."""
+        """Describes the traffic that the new version receives in this stage."""
         if self.arm == SHADOW:
             return f"version {version} scores live requests in shadow mode"
         return f"version {version} serves {self.percent:g}% of requests"
 
 
 def stages(spec: RolloutSpec) -> tuple[Stage, ...]:
-    """Returns the stages before the new version gets all traffic."""
+    """Returns a rollout's shadow and canary stages, in order."""
     shadow = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
     steps = [(CANARY, percent, spec.every) for percent in spec.steps if percent < 100]
     return tuple(Stage(number, *each) for number, each in enumerate([*shadow, *steps]))
@@ -72,7 +72,10 @@ def traffic_split(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_u
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """A decision to stay in this stage. ``unsure`` means it timed out with too few requests."""
+    """A decision to remain in the current rollout stage.
+
+    ``unsure`` is true if the stage's duration has elapsed with too few requests to decide.
+    """
 
     why: str = ""
     unsure: bool = False
@@ -106,11 +109,11 @@ def decide(
     if remaining > 0:
         return Wait(f"{_format_count(new.requests)} requests so far")
     if new.requests < spec.min_requests:
-        message = f"only {_format_count(new.requests)} requests, of {spec.min_requests:,} needed"
+        message = f"only {_format_count(new.requests)} requests ({spec.min_requests:,} required)"
         return Wait(message, unsure=True)
     shift = stage.arm == SHADOW and score_shift(new.scores, current.scores, spec.abort_if.scores)
     if shift:
-        hint = "If that is intended, raise rollout.abort_if.scores first."
+        hint = "If this score shift is expected, raise rollout.abort_if.scores first."
         return Stop(shift, hint)
     return Next()
 
@@ -124,7 +127,7 @@ def _format_count(count: int) -> str:
 
 
 def find_violation(new: Tally, current: Tally, limits: AbortSpec) -> str:
-    """Describes the limit that the new version significantly exceeds, or returns ""."""
+    """Returns a message if the new version significantly exceeds an abort limit, otherwise ""."""
     guards = {
         "errors": (new.failed, current.failed, "failed"),
         "degraded": (new.degraded, current.degraded, "had incomplete features"),
@@ -137,8 +140,8 @@ def find_violation(new: Tally, current: Tally, limits: AbortSpec) -> str:
         ):
             reason = f": {new.reason}" if name == "errors" and new.reason else ""
             return (
-                f"{count:,} of its {new.requests:,} requests {outcome}, and {baseline:,} of "
-                f"{current.requests:,} to the current version ({name}: {tolerance:g}){reason}"
+                f"{count:,} of its {new.requests:,} requests {outcome}, versus {baseline:,} of "
+                f"{current.requests:,} for the current version ({name}: {tolerance:g}){reason}"
             )
     return ""
 
@@ -182,7 +185,7 @@ def errors_are_larger(new: Floats, current: Floats, tolerance: float, *, is_pair
 def mean_lower_bound(values: Floats) -> float:
     """Returns a lower bound on the mean that stays valid as the sample grows.
 
-    This is the lower end of an asymptotic confidence sequence (Waudby-Smith and others), which is
+    This is the lower end of an asymptotic confidence sequence (Waudby-Smith et al.), which is
     narrowest after about ``_TYPICAL_OUTCOMES`` values.
     """
     count = len(values)
@@ -213,5 +216,5 @@ def score_shift(new: Sequence[float], current: Sequence[float], max_shift: float
         return ""
     return (
         f"its scores for the same requests are {shift / std:.1f} standard deviations from the "
-        f"current ones (scores: {max_shift:g})"
+        f"current version's scores (scores: {max_shift:g})"
     )

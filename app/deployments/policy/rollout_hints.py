@@ -24,14 +24,13 @@ def missing_version(family: str, reference: int | str) -> str:
 
 def unfamiliar(name: str) -> str:
     """Returns the hint for inputs that differ from the training data."""
-    return f"Check these features. If they are correct: {_promote_command(name, 'inputs-checked')}"
+    return f"Check these features. To deploy anyway: {_promote_command(name, 'inputs-checked')}"
 
 
 def frozen(name: str) -> str:
-    """Returns the hint for a rollout that is blocked by a spent error budget."""
+    """Returns the hint for a rollout that is blocked by an exhausted error budget."""
     return (
-        "To see the budget: tondo slo; if the version cannot wait: "
-        f"{_promote_command(name, 'urgent')}"
+        f"To see the error budget: tondo slo; to deploy anyway: {_promote_command(name, 'urgent')}"
     )
 
 
@@ -39,7 +38,7 @@ def inconclusive(name: str) -> str:
     """Returns the hint for a stage with too few requests."""
     abort = f"tondo rollout abort {name} --reason inconclusive"
     promote = _promote_command(name, "accepted")
-    return f"Wait for more requests, or continue: {promote}; to roll back: {abort}"
+    return f"Wait for more requests. To promote now: {promote}; to roll back: {abort}"
 
 
 def paused(name: str) -> str:

@@ -46,7 +46,7 @@ class HealthSignals:
             return Health("down", "the platform is not running")
         if self.unobserved:
             minutes = self.unobserved // MINUTE
-            return Health("unknown", f"no requests have been counted for {minutes:,} min")
+            return Health("unknown", f"no request metrics recorded for {minutes:,} min")
         if not self.has_door:
             return Health("down", "the HTTP proxy is not responding")
         if address in self.unserved:
@@ -73,13 +73,13 @@ def why_unserved(status: Status) -> str:
         return progress.outage and f"{UNSERVED}: {progress.outage}"
     message, detail = progress.message.replace(f"; {UNSERVED}", ""), progress.operator_message
     reason = message if detail in message else f"{message} ({detail})"
-    return f"{UNSERVED}: {reason or 'the control loop has not processed it yet'}"
+    return f"{UNSERVED}: {reason or 'the control loop has not processed the deployment yet'}"
 
 
 def add_unhealthy_deployments(
     items: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
 ) -> list[AttentionItem]:
-    """Returns ``items`` plus an item for each unhealthy deployment not already listed.
+    """Extends a list of attention items with any unhealthy deployments not yet listed.
 
     ``levels`` contains the rows of ``tondo slo``. A platform-wide problem is added once, so that
     users without access to platform alerts still see it.

@@ -45,11 +45,16 @@ from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, ReplicaResou
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """A deployment's spec. ``reference`` is a version or an alias.
+    """A deployment's desired state.
 
-    ``tier`` is the project's tier, and ``part`` the part of the version to serve. ``replicas`` is
-    the replica mode, and ``needs`` the requirements of dedicated replicas. A new version's
-    responses count as late after ``late_us``. No rollout starts while the deployment is ``frozen``.
+    Attributes:
+        reference: The version number or alias to serve.
+        tier: The project's tier.
+        part: The part of the model to serve, such as one tower of a two-tower model.
+        replicas: The replica mode.
+        needs: The requirements for dedicated replicas.
+        late_us: The latency above which a new version's response counts as late.
+        frozen: Whether new rollouts are blocked.
     """
 
     name: str
@@ -157,7 +162,7 @@ def _apply_verdict(
     if deployment.rollout is None:
         return enter_phase(progress, STAGING, now, f"loading {name}")
     if deployment.frozen:
-        message = f"{name} is on hold because the error budget is spent"
+        message = f"{name} is on hold because the error budget is exhausted"
         hint = hints.frozen(deployment.name)
         return enter_phase(replace(progress, retries=0), VALIDATING, now, message, hint)
     return start_rollout(progress, now)
@@ -184,7 +189,7 @@ def _handle_timeout(
 
 
 def _retry_delay(progress: RolloutProgress) -> int:
-    """Returns the retry delay (µs). Gate checks are cheap, so only loading backs off."""
+    """Returns the retry delay (µs). Backoff applies to load failures, but not to gate checks."""
     assert progress.verdict is not None
     is_costly = progress.verdict.transient
     return backoff(progress.retries, _RETRY_DELAY, _MAX_BACKOFF) if is_costly else _RETRY_DELAY
@@ -207,7 +212,7 @@ def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
     """Starts the rollout of a validated target."""
     assert progress.target is not None
     assert progress.serving is not None
-    text = f"loading version {progress.target.version} next to version {progress.serving.version}"
+    text = f"loading version {progress.target.version} alongside version {progress.serving.version}"
     return enter_phase(replace(progress, stage=0), STAGING, now, text)
 
 
@@ -224,7 +229,7 @@ def _advance_stage(
     stage = stage_at(spec, progress.stage)
     if spec is None or stage is None:
         if progress.paused:
-            reason = "its rollout was removed while it was paused"
+            reason = "the rollout was removed from the deployment while paused"
             return roll_back(deployment.name, progress, ValidationVerdict(reason), now)
         return promote_target(progress, now)
     problem, failure = _load_status(serving_name(deployment.model, stage.arm), target, replicas)
@@ -278,7 +283,7 @@ def _enter_stage(
 def _collect_evidence(
     deployment: Deployment, replicas: Sequence[Replica], stage: Stage
 ) -> tuple[Mapping[str, Tally], int]:
-    """Returns the replicas' tallies for this stage, and when counting started (UTC µs)."""
+    """Returns the replicas' request metrics for a stage, and their start timestamp (UTC µs)."""
     slots = [slot for replica in replicas if (slot := replica.get(deployment.model))]
     reports = [s.evidence for s in slots if s.evidence.get("stage") == str(stage.number)]
     since = min((report["since"] for report in reports), default=0)
@@ -286,7 +291,7 @@ def _collect_evidence(
 
 
 def _has_grown(before: Counts, after: Counts) -> bool:
-    """Returns whether any count grew by over 10%, which limits status updates."""
+    """Returns whether any request count grew by over 10%. Used to throttle status updates."""
     return any(
         count > before.get(arm, {}).get(name, 0) * 1.1
         for arm, counts in after.items()
@@ -295,9 +300,9 @@ def _has_grown(before: Counts, after: Counts) -> bool:
 
 
 def promote_target(progress: RolloutProgress, now: int) -> RolloutProgress:
-    """Routes all traffic to the target."""
+    """Routes all traffic to the target version."""
     assert progress.target is not None
-    text = f"version {progress.target.version} takes over all requests"
+    text = f"version {progress.target.version} is taking over all traffic"
     return enter_phase(replace(progress, stage=-1), PROMOTING, now, text)
 
 
@@ -335,9 +340,7 @@ def _wait_for_load(
         return replace(progress, operator_message=problem, since=now)
     if not failure and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
-    timeout_verdict = ValidationVerdict(
-        f"not loaded in time: {problem}", again=True, transient=True
-    )
+    timeout_verdict = ValidationVerdict(f"loading timed out: {problem}", again=True, transient=True)
     return roll_back(name, progress, failure or timeout_verdict, now)
 
 
@@ -358,7 +361,7 @@ def describe_outage(model: str, progress: RolloutProgress, replicas: Replicas) -
         if has_version and (slot.loaded or not failure):
             return ""
     if failure:
-        return f"version {pushed.version} does not load: {failure.refused}"
+        return f"version {pushed.version} failed to load: {failure.refused}"
     return problem if problem in OUTAGES else f"no replica has loaded version {pushed.version}"
 
 
@@ -397,7 +400,7 @@ def _verify_serving(
     problem, failure = _load_status(deployment.model, target, replicas)
     if problem:
         detail = f"{problem}: {failure.refused}" if failure else problem
-        message = f"predictions may be slow or refused: {detail}"
+        message = f"predictions may be slow or rejected: {detail}"
         return enter_phase(progress, DEGRADED, now, message, operator_message=problem)
     reasons = (replica[deployment.model].reason for replica in replicas or ())
     reason = next(filter(None, reasons), "")
@@ -421,7 +424,7 @@ def _load_status(
     unready = [slot for slot in slots if slot is None or not slot.serves(candidate)]
     failed = [slot for slot in unready if slot is not None and slot.reason]
     ready = len(slots) - len(unready)
-    problem = f"{ready} of {len(slots)} replicas serve it" if unready else ""
+    problem = f"{ready} of {len(slots)} replicas serve this version" if unready else ""
     if not failed:
         return problem, None
     worst = min(failed, key=lambda slot: slot.transient)
@@ -459,7 +462,7 @@ def resume(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutP
 
 
 def promote(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
-    """Skips the remaining stages, or starts the first stage despite a spent error budget."""
+    """Skips the remaining stages, or starts a rollout that the error budget has blocked."""
     passed = progress.verdict is not None and not progress.verdict.refused
     if progress.phase == VALIDATING and passed and progress.serving is not None:
         return replace(start_rollout(progress, now), operator_message=f"started early {why}")

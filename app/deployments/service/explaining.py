@@ -37,13 +37,13 @@ def explain(
     with platform.gallery() as gallery:
         version = gallery.get(family, number)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
-    answer, runtime = package.manifest.answer, package.open_runtime()
+    output_spec, runtime = package.manifest.answer, package.open_runtime()
     matrix = package.prepare_table(row)
     scores = runtime.predict(matrix)
-    _check_reproducible(request, row, answer, scores)
-    index = _output_index(answer, scores.reshape(-1), part)
+    _check_reproducible(request, row, output_spec, scores)
+    index = _output_index(output_spec, scores.reshape(-1), part)
     attribution = contributions(package, runtime, matrix)
-    source = answer.source(attribution.total[0], index)
+    source = output_spec.source(attribution.total[0], index)
     values = attribution.values[0, source]
     order = np.argsort(-np.abs(values), kind="stable").tolist()
     names = feature_names(package)
@@ -51,8 +51,8 @@ def explain(
         "request": request,
         "model": version.name,
         "at": format_time(row["at"].cast(pa.int64())[0].as_py()),
-        "answer": answer.kind,
-        "part": answer.names[index] if answer.names else "",
+        "answer": output_spec.kind,
+        "part": output_spec.names[index] if output_spec.names else "",
         "score": float(scores.reshape(-1)[index]),
         "unit": attribution.unit,
         "total": float(attribution.total[0, source]),
@@ -69,30 +69,31 @@ def explain(
     }
 
 
-def _check_reproducible(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
+def _check_reproducible(request: str, row: pa.Table, output_spec: Answer, scores: Any) -> None:
     """Raises DamagedData if the logged features do not reproduce the logged prediction."""
-    logged_scores = answer.sort_quantiles(answer.scores(row.column(PREDICTION)))
+    logged_scores = output_spec.sort_quantiles(output_spec.scores(row.column(PREDICTION)))
     if not np.allclose(logged_scores, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
         raise DamagedData(
             f"cannot reproduce prediction {request!r} from its logged features: got "
-            f"{answer.plain(scores)[0]}, not {answer.plain(logged_scores)[0]}",
+            f"{output_spec.plain(scores)[0]}, not {output_spec.plain(logged_scores)[0]}",
             "Check whether the prediction log was modified, for example by an erasure.",
         )
 
 
-def _output_index(answer: Answer, scores: Any, part: str) -> int:
+def _output_index(output_spec: Answer, scores: Any, part: str) -> int:
     """Returns the index of the output to explain."""
     if not part:
-        return int(scores.argmax()) if answer.kind == "classes" else 0
-    if part not in answer.names:
+        return int(scores.argmax()) if output_spec.kind == "classes" else 0
+    if part not in output_spec.names:
         raise BadInput(
-            f"the prediction has no part {part!r}", did_you_mean(part, answer.names, "parts")
+            f"the prediction has no class, target or quantile named {part!r}",
+            did_you_mean(part, output_spec.names, "parts"),
         )
-    return answer.names.index(part)
+    return output_spec.names.index(part)
 
 
 def _input_value(package: Package, row: pa.Table, index: int) -> Any:
-    """Returns a model column's input value, or a dict by name if it has several inputs."""
+    """Returns a model column's input value, or a name-to-value dict for multiple inputs."""
     outputs = list(dict.fromkeys(package.manifest.columns[index].expr.names()))
     values = {name: row.column(name)[0].as_py() for name in outputs}
     return values[outputs[0]] if len(outputs) == 1 else values

@@ -76,13 +76,13 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     return result
 
 
-def latest_comparison(home: Home, name: str, began: int) -> RolloutOutcomes | None:
-    """Returns the latest comparison for the stage that started at ``began``, if any."""
+def latest_comparison(home: Home, name: str, started_at: int) -> RolloutOutcomes | None:
+    """Returns the latest comparison for the stage that started at ``started_at``, if any."""
     path = home.checks / f"{name}.rollout"
     if not path.exists():
         return None
     result: RolloutOutcomes = orjson.loads(path.read_bytes())
-    return result if result["began"] == began else None
+    return result if result["began"] == started_at else None
 
 
 def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int, PredictionErrors]:
@@ -92,8 +92,10 @@ def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int,
     by_version: dict[int, list[PredictionErrors]] = {}
     for log in read_prediction_logs(platform.lake(), model, plan, EvaluationPeriod(since)):
         ids, versions = request_ids(log).to_numpy(), log.column("version").to_numpy()
-        for answer, indices, rows in known_outcomes(platform, model, plan, log, _OUTCOME_WINDOW):
-            if answer.kind in _COMPARABLE_KINDS:
+        for output_spec, indices, rows in known_outcomes(
+            platform, model, plan, log, _OUTCOME_WINDOW
+        ):
+            if output_spec.kind in _COMPARABLE_KINDS:
                 errors = (rows.score - rows.label) ** 2
                 by_version.setdefault(int(versions[indices[0]]), []).append(
                     PredictionErrors(ids[indices], errors)
@@ -114,12 +116,12 @@ def _describe_regression(new: PredictionErrors, current: PredictionErrors, toler
     which is more sensitive.
     """
     _, new_rows, current_rows = np.intersect1d(new.ids, current.ids, return_indices=True)
-    a, b = new.errors, current.errors
-    if is_paired := 2 * len(new_rows) >= len(a) > 0:
-        a, b = a[new_rows], b[current_rows]
-    if not errors_are_larger(a, b, tolerance, is_paired=is_paired):
+    new_errors, current_errors = new.errors, current.errors
+    if is_paired := 2 * len(new_rows) >= len(new_errors) > 0:
+        new_errors, current_errors = new_errors[new_rows], current_errors[current_rows]
+    if not errors_are_larger(new_errors, current_errors, tolerance, is_paired=is_paired):
         return ""
     return (
-        f"its mean squared error was {a.mean():.4g} in {len(a):,} predictions, versus "
-        f"{b.mean():.4g} for the current version (outcomes: {tolerance:g})"
+        f"mean squared error was {new_errors.mean():.4g} over {len(new_errors):,} predictions, "
+        f"versus {current_errors.mean():.4g} for the current version (outcomes: {tolerance:g})"
     )

@@ -1,12 +1,12 @@
 """Compares a new version's live inputs with its training data before the rollout.
 
-The rows are recent requests joined with the current online features. A column that has also drifted
-for the current version is not held against the new one, since the data changed after both were
+Live inputs are recent requests joined with the current online features. Columns that have also
+drifted for the current version are ignored, since the data changed after both versions were
 trained. Columns that depend on the request time are skipped.
 
-All features are read at the same time, so a thousand requests for one customer yield one value and
-count as one row. Requests for two equally busy customers count as two (Kish's effective sample
-size).
+All features are read at the same time, so repeated requests for an entity yield identical values.
+Kish's effective sample size corrects for this: a thousand requests for one customer count as a
+single row.
 """
 
 from __future__ import annotations
@@ -150,6 +150,6 @@ def _describe_drift(drift: FeatureDrift) -> str:
     if drift.missing_moved > drift.missing_threshold:
         return (
             f"{drift.feature} (missing in {drift.missing:.0%} of recent requests, "
-            f"in {drift.missing_reference:.0%} of its training rows)"
+            f"versus {drift.missing_reference:.0%} of training rows)"
         )
-    return f"{drift.feature} (PSI {drift.psi:.2g}, by chance at most {drift.psi_threshold:.2g})"
+    return f"{drift.feature} (PSI {drift.psi:.2g}, noise threshold {drift.psi_threshold:.2g})"

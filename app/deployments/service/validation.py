@@ -36,7 +36,7 @@ class PackageValidator:
     _last_package: Package | None = None
 
     def __call__(self, family: str, candidate: Candidate) -> ValidationVerdict:
-        """Validates a candidate. Only temporary errors, such as a timeout, allow a retry."""
+        """Validates a candidate version. Only transient errors, such as timeouts, are retryable."""
         try:
             return self._check(family, candidate)
         except Unavailable as error:
@@ -51,10 +51,10 @@ class PackageValidator:
         if package.manifest.family != family:
             raise DefinitionError(
                 f"the package was built for {package.manifest.family}, not for {family}",
-                "Register it under its own family.",
+                "Register the package under the family that it was built for.",
             )
         self._check_features(package.plan, self.library())
-        answer, hint, input_drift = package.manifest.answer, "", ""
+        output_spec, hint, input_drift = package.manifest.answer, "", ""
         try:
             views = dict.fromkeys(part.view for part in package.plan.views)
             if missing := [view.name for view in views if not self.is_online(view)]:
@@ -62,9 +62,9 @@ class PackageValidator:
             else:
                 input_drift = self._compare_inputs(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked
-            _log.info("the features of %s were not checked: %s", family, error.what)
-            hint = "Reading its features failed and will be retried. Run: tondo status"
-        output_kind = "" if answer.is_single else answer.kind
+            _log.info("could not check features for %s: %s", family, error.what)
+            hint = "The feature lookup failed and will be retried. Run: tondo status"
+        output_kind = "" if output_spec.is_single else output_spec.kind
         return ValidationVerdict(hint=hint, answers=output_kind, unfamiliar=input_drift)
 
     def _compare_inputs(self, package: Package) -> str:
@@ -73,7 +73,9 @@ class PackageValidator:
         except Unavailable:
             raise
         except TondoError as error:
-            _log.info("the inputs of %s were not compared: %s", package.manifest.family, error.what)
+            _log.info(
+                "skipped the input drift check for %s: %s", package.manifest.family, error.what
+            )
             return ""
 
     def _load_package(self, digest: str) -> Package:
@@ -94,17 +96,17 @@ class PackageValidator:
                 continue
             if current is None and view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
-                    f"its feature view {view.name} is not applied",
-                    "In the folder of the project that defines it, run: tondo apply . --yes",
+                    f"required feature view {view.name} is not applied",
+                    "From the project that defines the view, run: tondo apply . --yes",
                 )
             if view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
                     f"the definition of feature view {view.name} has changed since training "
-                    f"({view.fingerprint} then, {current} now)",
+                    f"(was {view.fingerprint}, now {current})",
                     "Train the model again, or apply the old definition.",
                 )
             if not self.is_online(view):
                 raise Conflict(
-                    f"it was trained on {ref}, which is no longer online",
+                    f"the model was trained on {ref}, which is no longer online",
                     f"Run: tondo features materialize {ref}",
                 )

@@ -53,7 +53,10 @@ def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> Serv
 
 
 def guardrail_violation(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
-    """Describes the first arm that fails significantly more than the control, or returns ""."""
+    """Describes the first arm that violates a guardrail relative to the control.
+
+    Returns "" if all arms are within their limits.
+    """
     control, *treatments = (evidence.get(arm, Tally()) for arm in arm_labels(name, spec))
     for arm, tally in zip(spec.arms[1:], treatments, strict=True):
         violation = find_violation(tally, control, spec.abort_if)
@@ -68,7 +71,7 @@ def reserved_fraction(spec: ExperimentSpec) -> float:
 
 
 def find_free_offset(share: float, ranges: Sequence[tuple[float, float]]) -> float | None:
-    """Returns the first offset in a layer where ``share`` fits between the used ``ranges``."""
+    """Returns the start of the first unallocated range of size ``share`` in a traffic layer."""
     start = 0.0
     for begin, end in sorted(ranges):
         if begin - start >= share - _TOLERANCE:

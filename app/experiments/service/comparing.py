@@ -89,7 +89,7 @@ class ArmPair:
 
     @property
     def units(self) -> tuple[int, int]:
-        """The number of units with a value in the control and in the treatment arm."""
+        """The sample sizes of the control and treatment arms."""
         return len(self.control.unit), len(self.treated.unit)
 
     def of(self, segment: str, units: Ints) -> ArmPair:
@@ -99,14 +99,14 @@ class ArmPair:
         return replace(self, control=control, treated=treated, segment=segment)
 
     def until(self, moment: int) -> ArmPair:
-        """Returns the pair restricted to the values known at ``moment`` (UTC µs)."""
+        """Returns the pair restricted to the values available at a timestamp (UTC µs)."""
         arms = (self.control, self.treated)
         control, treated = (arm.take(arm.known <= moment) for arm in arms)
         return replace(self, control=control, treated=treated)
 
 
 def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
-    """Compares all pairs together, controlling the false discovery rate."""
+    """Tests all control-treatment pairs jointly, controlling the false discovery rate."""
     mixture = optimal_mixture(spec.units, spec.alpha)
     effects = [_estimate_effect(pair, spec.shadow) for pair in pairs]
     p_values = [effect.p_value(mixture) for effect in effects if effect is not None]
@@ -136,7 +136,7 @@ def _estimate_effect(pair: ArmPair, paired: bool) -> Effect | None:
 
 
 def find_imbalanced_pairs(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
-    """Yields the pairs that already differed before the experiment (an A/A check)."""
+    """Yields the control-treatment pairs that differed before the experiment (an A/A test)."""
     mixture = optimal_mixture(spec.units, AA_TEST_ALPHA)
     for pair in pairs:
         baseline = replace(
@@ -198,20 +198,23 @@ def _build_comparison(
 
 
 def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAssessment:
-    """Assesses an arm on the primary metric. A regression in any metric makes the arm worse."""
+    """Returns the overall verdict for an arm, based on the primary metric.
+
+    A significant regression in any metric results in the verdict "worse".
+    """
     primary, *others = comparisons
     regressions = [each for each in comparisons if each.verdict == WORSE]
     if primary.low is None:
         sizes = " and ".join(f"{n:,}" for n in primary.units)
-        text = f"{control} and {arm} have {sizes} units with {primary.metric}"
-        text += f"; each needs {MIN_UNITS}"
+        text = f"{control} and {arm} have {sizes} units with a value for {primary.metric}"
+        text += f"; each arm needs at least {MIN_UNITS}"
         return ArmAssessment(arm, OPEN, f"Not enough data yet: {text}.")
     if primary.verdict == OPEN and not regressions:
         return ArmAssessment(
             arm, OPEN, f"No difference found yet: with {arm}, {_describe_interval(primary)}."
         )
     if primary.verdict == BETTER and not regressions:
-        suffix = ", and no other metric is known to be worse" if others else ""
+        suffix = ", and no other metric is significantly worse" if others else ""
         return ArmAssessment(
             arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{suffix}."
         )
@@ -228,6 +231,6 @@ def _describe_interval(comparison: Comparison) -> str:
     if low > 0 or high < 0:
         near, far = sorted((abs(low), abs(high)))
         direction = "higher" if low > 0 else "lower"
-        return f"{metric} is {near:.3g} to {far:.3g} {direction} than with the control"
+        return f"{metric} is {near:.3g} to {far:.3g} {direction} than in the control arm"
     bounds = f"{abs(low):.3g} lower and {high:.3g} higher"
-    return f"{metric} is between {bounds} than with the control"
+    return f"{metric} is between {bounds} than in the control arm"

@@ -72,7 +72,7 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
             metadata = {"actor": whoami(), "planned_at": position, "reason": message}
             with control(platform, _COMMAND) as commands:
                 commands.ask("apply", {**arguments, **metadata})
-    message = f"decided for {arm} (version {version}): {reason}"
+    message = f"selected arm {arm} (version {version}): {reason}"
     data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
     with control(platform, _COMMAND) as commands:
         commands.ask(
@@ -123,7 +123,7 @@ def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     new_shares = (adapted_shares(best) * sum(shares)).tolist()
     probabilities = dict(zip(arms, best.tolist(), strict=True))
     reason = ", ".join(
-        f"{arm} is best with a probability of {p:.0%}" for arm, p in probabilities.items()
+        f"{arm} has a {p:.0%} probability of being best" for arm, p in probabilities.items()
     )
     with control(platform, "tondo experiment") as commands:
         arguments = {"name": name, "shares": new_shares, "why": reason, "actor": whoami()}
@@ -145,5 +145,5 @@ def best_probabilities(means: Floats, errors: Floats) -> Floats:
 
 
 def adapted_shares(best: Floats) -> Floats:
-    """Returns each arm's fraction of the experiment's units. The fractions add up to 1."""
+    """Converts each arm's probability of being best into traffic fractions that sum to 1."""
     return MIN_ARM_SHARE + (1 - MIN_ARM_SHARE * len(best)) * best

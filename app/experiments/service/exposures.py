@@ -23,11 +23,15 @@ _KEY_SEPARATOR = "\x1f"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Exposures:
-    """The logged predictions of an experiment's arms, in the order of ``logs``.
+    """An experiment's logged predictions, concatenated in the order of ``logs``.
 
-    Each row has a ``unit`` (an index into ``keys``), an ``arm`` and a time ``at`` (UTC µs). Each
-    unit has a ``first`` row and an ``assigned`` arm, which is -1 if several arms served it. If the
-    traffic split can change, the unit's first arm is used instead.
+    Attributes:
+        unit: Each row's unit, as an index into ``keys``.
+        arm: The arm that served each row.
+        at: Each row's timestamp (UTC µs).
+        first: The index of each unit's first row.
+        assigned: Each unit's arm, or -1 if several arms served the unit. If the traffic split can
+            change, the unit's first arm is used instead.
     """
 
     logs: tuple[pa.Table, ...]
@@ -55,7 +59,7 @@ def exposures(
     plan: ServicePlan,
     may_change: bool = False,
 ) -> Exposures:
-    """Builds exposures from the log rows that have a unit. ``arms`` must list every logged arm."""
+    """Builds exposures from log rows with a unit key. ``arms`` must list every logged arm."""
     keys = [unit_keys(spine_from_log(log, plan), types) for log in logs]
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
     encoded_keys = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()

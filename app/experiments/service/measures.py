@@ -57,7 +57,7 @@ def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
     names = [name for name in MODEL_METRICS if name in MEASURES[kind]]
     name = names[0] if names and metric.name == QUALITY else metric.name
     if name not in names:
-        hint = did_you_mean(name, [*names, *LOG_METRICS], "metrics without a table")
+        hint = did_you_mean(name, [*names, *LOG_METRICS], "built-in metrics")
         raise BadInput(f"metric {name} is not available for {kind!r} predictions", hint)
     return name
 
@@ -79,13 +79,13 @@ def model_metric_values(
     """Computes a model metric for each unit from its predictions with known outcomes."""
     mask = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
-    for answer, indices, outcomes in labeled_rows:
+    for output_spec, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
-        formula = MEASURES[answer.kind][resolve_metric_name(metric, answer.kind)]
+        formula = MEASURES[output_spec.kind][resolve_metric_name(metric, output_spec.kind)]
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
         unit, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
         parts = np.split(rows, starts[1:]) if len(unit) else []
-        scores = [formula(outcomes.take(part), answer) for part in parts]
+        scores = [formula(outcomes.take(part), output_spec) for part in parts]
         units.append(unit)
         values.append(np.array([np.nan if v is None else v for v in scores]))
     unit, value = unit_means(np.concatenate(units), np.concatenate(values))
@@ -115,7 +115,7 @@ def _read_events(
     columns = list(dict.fromkeys(filter(None, [*types, metric.time, metric.column])))
     for name in columns:
         if name not in names:
-            what = f"{metric.table} has no column {name!r}, which {metric.name} needs"
+            what = f"table {metric.table} has no column {name!r} (required by metric {metric.name})"
             raise BadInput(what, did_you_mean(name, names, "columns"))
     since = int(exposures.since.min()) - metric.within
     rows = lake.scan(metric.table, columns=columns, where=[Condition(metric.time, ">=", since)])

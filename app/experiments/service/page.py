@@ -42,7 +42,7 @@ def report_page(report: ExperimentReport) -> str:
 def _add_interval_bars(
     comparisons: Sequence[ArmComparison],
 ) -> Iterator[ArmComparison | _ComparisonWithBar]:
-    """Adds each interval's bar position in percent, where 50 means no difference."""
+    """Adds the position of each confidence interval's bar, as a percentage centered on 50."""
     extents: dict[str, float] = {}
     for row in comparisons:
         if row["low"] is not None and row["high"] is not None:

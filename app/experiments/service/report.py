@@ -142,14 +142,16 @@ def measure_arms(
 
 
 def _labeled_rows(
-    platform: Platform, study: ExperimentStudy, exposures: Exposures, within: int
+    platform: Platform, study: ExperimentStudy, exposures: Exposures, max_label_delay: int
 ) -> Iterator[LabeledRows]:
     """Yields the rows with a known outcome, indexed across all logs."""
     assert study.model is not None
     offset = 0
     for log in exposures.logs:
-        for answer, indices, rows in known_outcomes(platform, study.model, study.plan, log, within):
-            yield answer, indices + offset, rows
+        for output_spec, indices, rows in known_outcomes(
+            platform, study.model, study.plan, log, max_label_delay
+        ):
+            yield output_spec, indices + offset, rows
         offset += log.num_rows
 
 
@@ -214,13 +216,13 @@ def sample_ratio_p_value(
 def find_assignment_problem(
     study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
 ) -> str:
-    """Returns why the arms cannot be compared, or "" if they can."""
+    """Returns the reason the traffic assignment is invalid, or "" if it is valid."""
     p_value = sample_ratio_p_value(study, exposures, units)
     if p_value is None:
         return ""
     mixed_fraction = float(np.mean(exposures.assigned < 0))
     if mixed_fraction > _MAX_MIXED_FRACTION:
-        return f"The assignment is broken: several arms served {mixed_fraction:.1%} of the units."
+        return f"The assignment is broken: {mixed_fraction:.1%} of units were in multiple arms."
     if p_value < SAMPLE_RATIO_ALPHA:
         arms = zip(study.spec.arms, units, strict=True)
         counts = ", ".join(f"{arm.name} has {count:,} units" for arm, count in arms)

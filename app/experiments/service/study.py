@@ -70,7 +70,7 @@ class ExperimentStudy:
         return unit_types(self.spec.by, self.plan)
 
     def shares(self, since: Ints) -> Floats:
-        """Returns each arm's traffic share at each unit's first exposure."""
+        """Returns each arm's traffic fraction at the time of each unit's first exposure."""
         times, shares = zip(*self.course.shares(self.spec), strict=True)
         index = np.searchsorted(np.array(times), since, side="right") - 1
         return np.array(shares)[np.maximum(index, 0)]
@@ -164,7 +164,7 @@ def _fill_defaults(metric: MetricSpec, time_columns: Mapping[str, str], kind: st
         return metric
     if metric.table not in time_columns:
         raise BadInput(
-            f"no source defines the time column of table {metric.table}",
+            f"cannot infer the time column for table {metric.table}: no source defines it",
             f"Set 'time' in the metric {metric.name!r}.",
         )
     return metric.model_copy(update={"time": time_columns[metric.table]})

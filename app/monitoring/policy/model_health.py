@@ -55,31 +55,29 @@ def assess_version(
 ) -> Iterator[HealthFinding]:
     """Yields a model version's health findings. ``gate_failure`` describes any failed gate."""
     yield HealthFinding(
-        "owner", bool(owner), owner or "it has no owner", "Set the owner of its project."
+        "owner", bool(owner), owner or "no owner is set", "Set an owner for the model's project."
     )
     primary, name = version.primary, version.primary_metric
-    text = "it has no test metric" if primary is None else f"{name} {primary:.4g} on test rows"
+    text = "no test metric recorded" if primary is None else f"{name} {primary:.4g} on test rows"
     yield HealthFinding(
         "evaluation", primary is not None, text, "Retrain the model with a test period."
     )
-    gate_summary = gate_failure or "it passed its training gates"
+    gate_summary = gate_failure or "all training gates passed"
     yield HealthFinding(
         "gates", not gate_failure, gate_summary, "Train a version that passes the gates."
     )
     if not version.lineage.origin:
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
-        problem = (
-            "its training set was deleted" if is_clean else "it was trained on uncommitted code"
-        )
+        problem = "the training set was deleted" if is_clean else "trained with uncommitted code"
         is_good = is_clean and is_rebuildable
-        summary = f"commit {lineage.commit[:12]} and its training set are available"
+        summary = f"commit {lineage.commit[:12]} and the training set are available"
         yield HealthFinding(
             "origin", is_good, summary if is_good else problem, "Commit the code and retrain."
         )
     if version.expires_at is not None:
         is_valid = version.expires_at > now
-        text = "it has not expired" if is_valid else "it has expired"
+        text = "the version has not expired" if is_valid else "the version has expired"
         yield HealthFinding("expiry", is_valid, text, "Train a new version.")
 
 
@@ -111,7 +109,7 @@ def assess_deployment(
     yield HealthFinding(
         "features",
         is_recent and not mismatches,
-        text if is_recent else "its served features have not been checked in the last 30 days",
+        text if is_recent else "served features have not been checked in the last 30 days",
         f"Run tondo features check {service}",
     )
     if facts.spent is not None:
@@ -121,7 +119,7 @@ def assess_deployment(
     if facts.tier in FROZEN_TIERS:
         safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
         missing = " and no ".join(name for name, is_set in safeguards.items() if not is_set)
-        text = f"it has no {missing}" if missing else "it has a rollout and a fallback"
+        text = f"no {missing} configured" if missing else "rollout and fallback are configured"
         yield HealthFinding(
             "safeguards", not missing, text, "Set a rollout and a fallback in the deployment."
         )

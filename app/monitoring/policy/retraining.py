@@ -65,17 +65,17 @@ def decide(
 ) -> Decision:
     """Decides whether to retrain. ``history`` lists the start times of past runs (UTC µs)."""
     if evidence.stale:
-        reason = "missing data causes drift, and retraining now would use incomplete data"
+        reason = "retraining was skipped because any drift may be caused by missing data"
         return Hold(f"no fresh events from {', '.join(evidence.stale)}: {reason}")
     if not evidence.compared:
-        return Hold("nothing could be compared: too few rows in the window")
+        return Hold("cannot check for drift: too few rows in the window")
     if not evidence.drifted:
         return Hold(f"none of {evidence.compared} columns drifted")
     suffix = f" and {len(evidence.drifted) - 3} more" if len(evidence.drifted) > 3 else ""
     names = f"{', '.join(evidence.drifted[:3])}{suffix}"
     drift = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
     if evidence.share < policy.min_share:
-        return Hold(f"{drift}, which is below the policy's minimum share of {policy.min_share:.0%}")
+        return Hold(f"{drift}, below the policy's threshold of {policy.min_share:.0%}")
     limit_reason = rate_limit_reason(history, policy, now)
     return Hold(f"{drift}, but {limit_reason}") if limit_reason else Retrain(drift)
 
@@ -89,8 +89,11 @@ def rate_limit_reason(history: Sequence[int], policy: RetrainingPolicy, now: int
     history = [at for at in history if at <= now + days(1)]
     last = max(history, default=None)
     if last is not None and now - last < policy.cool_down:
-        ago, left = (now - last) / HOUR, (policy.cool_down - (now - last)) / HOUR
-        return f"the last action was {ago:.1f} h ago: cooling down for another {left:.1f} h"
+        elapsed_h, remaining_h = (now - last) / HOUR, (policy.cool_down - (now - last)) / HOUR
+        return (
+            f"the last action was {elapsed_h:.1f} h ago: "
+            f"cooling down for another {remaining_h:.1f} h"
+        )
     recent_count = sum(1 for at in history if now - at < policy.window)
     if recent_count >= policy.budget:
         window = f"{policy.window / DAY:.0f} d"

@@ -138,7 +138,10 @@ def start_retraining(result: DriftResult, decisions: Mapping[str, Decision], tra
 
 
 def drift_alert_text(result: DriftResult, decisions: Mapping[str, Decision]) -> str:
-    """Returns the alert message, or "". A monitor without rules alerts on any drift."""
+    """Returns the drift alert message, or "" if no alert is needed.
+
+    A monitor without rules alerts on any drift.
+    """
     evidence = result.evidence
     has_alert = any(isinstance(each, Hold) and each.alert for each in decisions.values())
     if not (has_alert if decisions else evidence.stale or evidence.drifted):
@@ -195,7 +198,7 @@ def _phase(result: DriftResult) -> str:
 
 
 def save_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
-    """Appends a result to the monitor's history, with any drift that it could not confirm."""
+    """Appends a result to the monitor's history, including columns with unconfirmed drift."""
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
     if not unconfirmed:
         del data["unconfirmed"]

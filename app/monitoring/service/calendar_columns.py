@@ -26,7 +26,7 @@ _MIN_CYCLES = 4
 
 
 def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
-    """Returns the calendar features that complete too few cycles in ``period`` µs."""
+    """Returns the calendar features whose cycle is too long for a window of ``period`` µs."""
     cycles = {request.view.name: _cycle_lengths(request) for request in plan.requests}
     return [
         output.column

@@ -96,7 +96,7 @@ class DriftResult:
         """The summary that the retraining policy uses to make its decision."""
         # Omit entity keys, because these names are stored permanently in the run's history.
         drifted = tuple(
-            f"{each.feature} of one {each.segment.partition('=')[0]}"
+            f"{each.feature} for one {each.segment.partition('=')[0]}"
             if self.is_by_key and each.segment
             else each.name
             for each in self.report.drifted
@@ -143,7 +143,7 @@ class DriftResult:
         if not labels:
             return ""
         if self.is_by_key:  # omit the keys: they cannot be erased from delivered alerts
-            labels = [f"{len(labels)} of the values of {labels[0].partition('=')[0]}"]
+            labels = [f"{len(labels)} distinct values of {labels[0].partition('=')[0]}"]
         return f" ({'overall and ' if '' in segments else ''}for {_join_names(labels)})"
 
     def data(self) -> DriftCheck:
@@ -204,7 +204,7 @@ def check_drift(
         (table, time_column), training_rows = read_rows(), None
         rows, actual_window = table.num_rows, window
         if uses_histograms:
-            remarks.append("read from the prediction log, which omits /v2 requests")
+            remarks.append("inputs were read from the prediction log, which omits /v2 requests")
         advance("compare", 1, 2)
         if spec.segment:
             folder, id = platform.home.training_sets, version.lineage.training_set
@@ -249,7 +249,10 @@ def check_drift(
 
 
 def _skipped_calendar_columns(package: Package, spec: MonitorSpec, period: int) -> list[str]:
-    """Returns the calendar features to skip for a period (µs), except explicitly listed ones."""
+    """Returns the calendar features to exclude from a drift check spanning ``period`` µs.
+
+    Features that the monitor lists explicitly are never excluded.
+    """
     explicit_columns = {_column_name(pattern) for pattern in spec.columns}
     candidates = _reference_histograms(package, spec).keys() - explicit_columns
     return [column for column in calendar_columns(package.plan, period) if column in candidates]
@@ -357,15 +360,18 @@ def select_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
     for pattern in patterns:
         if not any(_matches(name, pattern) for name in names):
             raise BadInput(
-                f"the monitor watches {pattern!r}, which is neither a numeric feature "
-                "nor a string feature that the model reads",
+                f"cannot monitor {pattern!r}: expected a numeric feature "
+                "or a string feature that the model reads",
                 did_you_mean(pattern, names, "columns"),
             )
     return [name for name in names if any(_matches(name, pattern) for pattern in patterns)]
 
 
 def _matches(name: str, pattern: str) -> bool:
-    """Returns whether a pattern matches an input. List items also match by the list's name."""
+    """Returns whether a column name matches a pattern.
+
+    A pattern that matches a list column also matches each of its elements.
+    """
     return name == pattern or fnmatchcase(name.partition("[")[0], pattern)
 
 
@@ -423,7 +429,7 @@ def apply_rule(rule: RuleSpec, result: DriftResult, history: Sequence[int], now:
     if rule.then == "alert" and result.evidence.stale:
         return Hold(decision.why, alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.then != "retrain":
-        return Hold(f"{decision.why}; the rule only alerts", alert=not rule.dry_run)
+        return Hold(f"{decision.why}; the rule is alert-only", alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.dry_run:
         return Hold(f"{decision.why}; training was skipped (dry run)")
     return decision

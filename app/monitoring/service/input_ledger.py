@@ -40,7 +40,7 @@ AND NOT EXISTS (SELECT 1 FROM spans WHERE digest = columns.digest)"""
 
 @dataclass(frozen=True, slots=True, eq=False)
 class InputHistograms:
-    """Histograms of a model's inputs and predictions between two times (UTC µs), by column."""
+    """Per-column histograms of a model's inputs and predictions over a time range (UTC µs)."""
 
     start: int
     end: int
@@ -48,7 +48,7 @@ class InputHistograms:
 
     @property
     def rows(self) -> int:
-        """The number of rows."""
+        """The number of rows that the histograms summarize."""
         return max((int(each.sum()) for each in self.counts.values()), default=0)
 
 
@@ -81,9 +81,10 @@ class InputLedger:
             _delete_expired(db, now)
 
     def seen(self, digest: str, start: int, end: int, now: int) -> InputHistograms | None:
-        """Returns a model's histograms for a period, widened to whole spans.
+        """Returns a model's histograms for a period, rounded out to time bucket boundaries.
 
-        Returns None if counting started after the period, or if the retained spans are too coarse.
+        Returns None if data collection started after the period, or if the retained buckets are too
+        coarse.
         """
         length = next((length for length, retention in _SPANS if start >= now - retention), DAY)
         if end - start < _MIN_SPANS * length or not self.path.exists():
@@ -137,7 +138,7 @@ def _sync_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -
 
 
 def _delete_expired(db: sqlite3.Connection, now: int) -> None:
-    """Deletes expired spans, and the column names of models that have no spans left."""
+    """Deletes expired time buckets, and the column lists of models with no remaining data."""
     clause = "FROM spans WHERE length = ? AND at < ?"
     for length, retention in _SPANS:
         digests = db.execute(

@@ -37,7 +37,10 @@ def latest_answers(lake: MaintainedLake, family: str, limit: int) -> list[Logged
 
 
 def _scan_start_time(spans: Sequence[ColumnSpan], limit: int) -> int:
-    """Returns a start time that covers at least ``limit`` rows, or else the whole log."""
+    """Returns the timestamp to scan from in order to read the latest ``limit`` rows.
+
+    If the log has fewer rows, the scan covers the entire log.
+    """
     rows, start = 0, 0
     for span in sorted(spans, key=lambda span: -span.least):
         rows, start = rows + span.rows, span.least

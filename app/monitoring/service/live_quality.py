@@ -43,7 +43,7 @@ from tondo.training.spine import label_column
 
 _ROW, _LABEL = "__row", "__outcome"
 _UNMEASURABLE_REMARK = (
-    "its output type does not match the model file's labels, or its package is missing"
+    "the version's output type does not match the model file's labels, or its package is missing"
 )
 
 
@@ -74,7 +74,7 @@ def live_quality(
     plan, lake = resolve(platform.library(), model.service), platform.lake()
     advance("read the prediction log", 0, 3)
     logs = read_prediction_logs(lake, model, plan, period)
-    advance("find the outcomes", 1, 3)
+    advance("join outcomes", 1, 3)
     labels = [_join_labels(lake, model, plan, log, within) for log in logs]
     advance("measure", 2, 3)
     parts = zip(logs, labels, strict=True)
@@ -103,7 +103,7 @@ def read_prediction_logs(
 
 
 def _join_labels(
-    lake: Lake, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
+    lake: Lake, model: CanvasModel, plan: ServicePlan, log: pa.Table, max_label_delay: int
 ) -> pa.ChunkedArray:
     """Returns each log row's label, encoded as for training, or null if it is unknown."""
     spine, rows = model.spine, spine_from_log(log, plan)
@@ -117,15 +117,21 @@ def _join_labels(
     join_keys = (spine.served,) if spine.served else keys
     if not join_keys:
         raise BadInput(
-            f"{spine.place} has no column to match with predictions",
-            "Set served= in the model's spine to the request id column.",
+            f"{spine.place} has no column that can be joined to predictions",
+            "Set served= in the model's spine to the request ID column.",
         )
     names = {name: f"{_LABEL}{name}" for name in spine.labels()}
     with tempfile.TemporaryDirectory() as folder:
         for name, value in spine.labels().items():
             path = Path(folder) / f"{len(rows.column_names)}.parquet"
             label = Label(
-                source, value, within, join_keys, bool(spine.served), names[name], spine.where
+                source,
+                value,
+                max_label_delay,
+                join_keys,
+                bool(spine.served),
+                names[name],
+                spine.where,
             )
             local_join(lake)(label_plan(label), rows, path, time_column=AT)
             rows = pq.read_table(path)
@@ -151,10 +157,10 @@ def _label_source(spine: Spine) -> Source:
 
 
 def known_outcomes(
-    platform: Platform, model: CanvasModel, plan: ServicePlan, log: pa.Table, within: int
+    platform: Platform, model: CanvasModel, plan: ServicePlan, log: pa.Table, max_label_delay: int
 ) -> Iterator[tuple[Answer, Any, Outcomes]]:
     """Yields each version's output type, row indices and outcomes for the labeled log rows."""
-    labels = _join_labels(platform.lake(), model, plan, log, within)
+    labels = _join_labels(platform.lake(), model, plan, log, max_label_delay)
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
@@ -169,7 +175,7 @@ def known_outcomes(
 
 
 def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
-    """Returns a version's output type, or None if the model's labels cannot evaluate it."""
+    """Returns a version's output type, or None if it is incompatible with the model's labels."""
     with platform.gallery() as gallery:
         package = load_version_package(platform.artifacts(), gallery, (model.family, version))
     if package is not None:

@@ -69,7 +69,10 @@ class PeriodicChecks:
 
 
 def failed_attempts(home: Home, service: str) -> int:
-    """Counts a service's consecutive failed checks, excluding the latest, which may be running."""
+    """Counts a feature service's consecutive failed consistency checks.
+
+    The latest attempt is excluded, because it may still be running.
+    """
     return max(_read_attempts(home, service)[0] - 1, 0)
 
 

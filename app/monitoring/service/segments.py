@@ -33,13 +33,13 @@ def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
         rows = load_training_set(training_sets / id).table("train")
     except NotFound as error:
         raise NotFound(
-            f"the training set {id or '(not recorded)'} is missing, so segments have no baseline",
+            f"training set {id or '(not recorded)'} is missing, so segments have no baseline",
             "Train the model again, or remove the segment from the monitor.",
         ) from error
     if segment not in rows.column_names:
         names = [name for name in rows.column_names if "__" not in name]
         raise BadInput(
-            f"the monitor splits by {segment!r}, which is not a column in the training data",
+            f"segment column {segment!r} not found in the training data",
             did_you_mean(segment, names, "columns"),
         )
     return rows

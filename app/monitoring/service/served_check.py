@@ -42,10 +42,10 @@ from tondo.serving.prediction_logs.records import fixed_columns
 def check(
     platform: Platform, library: Library, service: str, advance: ProgressCallback
 ) -> ConsistencyCheck:
-    """Recomputes the logged features of a service offline and compares them.
+    """Compares a service's logged feature values with an offline recomputation.
 
-    Uses the view definitions that the serving model was trained on. Raises NotFound if the
-    log has no prediction with this service.
+    Uses the view definitions that the serving model was trained on. Raises NotFound if no
+    predictions have been logged for the service.
     """
     service = platform.called("FeatureService", service)
     plan, lake = resolve(library, service), platform.lake()
@@ -219,7 +219,7 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
     plan = next((each for each in plans if each.name == row["service"][0].as_py()), None)
     if plan is None:
         raise NotFound(
-            f"the package of {version[0]}:{version[1]} is missing, so its features are unknown",
+            f"the package for {version[0]}:{version[1]} is missing, so its features are unknown",
             "Features can be recomputed only for versions whose package still exists.",
         )
     land(platform, platform.library())

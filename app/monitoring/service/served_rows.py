@@ -34,7 +34,7 @@ def served_rows(
     if not tables:
         raise NotFound(
             f"{family}:{version} has no logged predictions",
-            "Send it some requests, or compare labeled rows instead (rows: labelled).",
+            "Send requests to the model, or compare labeled rows instead (rows: labelled).",
         )
     # Skip empty tables, which may belong to versions with an incompatible schema.
     rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
@@ -51,9 +51,10 @@ def read_predictions(
     window: tuple[int, int],
     where: Sequence[Condition] = (),
 ) -> list[pa.Table]:
-    """Returns a family's predictions in a window (UTC µs) from log tables with these columns.
+    """Reads a model family's logged predictions in a time window (UTC µs).
 
-    Large logs are sampled in slices spread over the window.
+    Only log tables that contain ``columns`` are read. Large logs are sampled in slices spread over
+    the window.
     """
     return [
         lake.scan(
@@ -81,13 +82,13 @@ def keep_inputs(platform: Platform) -> None:
     counts, unresponsive = take_inputs(platform.settings.serving.places)
     InputLedger(platform.home.inputs).add(counts, platform.clock.now())
     if unresponsive:
-        raise Unavailable(f"{unresponsive} replicas did not report their inputs", "Try again.")
+        raise Unavailable(f"{unresponsive} replicas did not report input statistics", "Try again.")
 
 
 def input_histograms(
     platform: Platform, digest: str, window: tuple[int, int]
 ) -> tuple[InputHistograms | None, str]:
-    """Returns a model's histograms for a window (UTC µs), and why recent data may be missing.
+    """Returns a model's histograms for a window (UTC µs), plus any missing-data warning.
 
     The histograms are None if the stored counts do not cover the window.
     """

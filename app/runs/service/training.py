@@ -86,7 +86,10 @@ def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
 
 
 def _uploaded_project(platform: Platform, request: RunRequest) -> Path | None:
-    """Returns the uploaded project, unless local code exists. Uploads run only in jobs."""
+    """Returns the uploaded project, or None if the code is available locally.
+
+    Uploaded code is only executed in Ray jobs.
+    """
     has_local_code = request.project is not None or model_files(Path.cwd())
     return None if has_local_code else latest_uploaded_project(platform, request.family)
 
@@ -96,7 +99,7 @@ def start(platform: Platform, request: RunRequest) -> None:
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(
-            f"the platform of {platform.home.root} is down",
+            f"the platform at {platform.home.root} is down",
             "Start it with tondo up, or train in this process with --local.",
         )
     folder, job = platform.home.training / request.run_id, job_of(request.run_id)
@@ -118,7 +121,7 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
         if catalog.find("Run", request.run_id) is not None:  # as for schedules and retries
             return
     detail = {"by": request.by or whoami()}
-    status = run_status(PENDING, "waiting for its job to start", platform.clock.now(), detail)
+    status = run_status(PENDING, "waiting for the job to start", platform.clock.now(), detail)
     run = {"name": request.run_id, "spec": request.spec(job_of(request.run_id))}
     # The job is submitted, so an error would wrongly tell the caller that nothing was started.
     with suppress(Unavailable), control(platform, f"tondo train {request.family}") as commands:
@@ -174,7 +177,7 @@ def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> Traini
     """Waits for a run's Ray job and returns the result. Raises the run's error on failure."""
     cluster = platform.cluster()
     if cluster is None:
-        raise Unavailable(f"the platform of {platform.home.root} is down", "Start it: tondo up")
+        raise Unavailable(f"the platform at {platform.home.root} is down", "Start it: tondo up")
     folder = platform.home.training / run_id
 
     def relay_progress() -> None:
@@ -214,7 +217,7 @@ def run_here(platform: Platform, request: RunRequest, advance: ProgressCallback)
     cluster = platform.cluster() if in_ray_job() or request.file else None
     if cluster is None and in_ray_job():
         raise Unavailable(
-            f"this job is not running on the cluster of {platform.home.root}",
+            f"this job is not running on the cluster that belongs to {platform.home.root}",
             "Set TONDO_HOME in the job's runtime environment.",
         )
     with (

@@ -155,7 +155,7 @@ def _usage_by_project(
 ) -> Mapping[str, TrainingUsage]:
     """Returns each project's training usage, excluding a run that ``job`` is about to start.
 
-    A user job counts as one run, unless runs or jobs that it started are counted instead.
+    A user job counts as one run. If it has started other runs or jobs, those are counted instead.
     """
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[StoredResource]](list), defaultdict[str, set[str]](set)
@@ -194,7 +194,8 @@ def _active_runs(
 ) -> Iterator[TrainingSlot]:
     """Yields the active training runs, possibly with duplicates.
 
-    Slots and jobs count from their start, which is seconds before their runs are recorded.
+    Held slots and submitted jobs are included, because a run only appears in the catalog a few
+    seconds after it starts.
     """
     yield from held_slots(platform.home)
     is_down = platform.cluster() is None

@@ -43,7 +43,7 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
     plan = _build_search_plan(search, model, settings)
     if search.method == "pbt" and model.framework != "xgboost":
         raise BadInput(
-            f"population based training does not support {model.framework} models",
+            f"population-based training does not support {model.framework} models",
             "Choose --search tpe or random.",
         )
     check_plan(plan, model)
@@ -51,7 +51,7 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
         for name, other in (pair, pair[::-1]):
             if name in plan.space and other in model.parameters:
                 what = f"{name} is an alias of {other}, which {model.family} already sets"
-                raise BadInput(what, f"Use the model's name for it: --set {other}=...")
+                raise BadInput(what, f"Use the same parameter name as the model: --set {other}=...")
     for bounds in boundary_settings(plan.space):
         check_parameters(model.with_settings(bounds))
 
@@ -117,8 +117,8 @@ def _build_search_plan(search: Search, model: CanvasModel, settings: Settings) -
     if not space:
         raise BadInput(
             f"no search space is defined for {model.family}",
-            "Pass a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
-            "in the model.",
+            "Pass a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or set "
+            "search={...} in the model definition.",
         )
     return SearchPlan(
         space,
@@ -132,7 +132,7 @@ def _build_search_plan(search: Search, model: CanvasModel, settings: Settings) -
 
 
 def _trial_resources(model: CanvasModel) -> Resources:
-    """Returns a trial's resources, which match the train step's."""
+    """Returns the resource request for a trial, which is the same as for the ``train`` step."""
     return model.step_resources.get("train", model.resources)
 
 
@@ -144,7 +144,7 @@ def _cost_to_seconds(cost: float | None, resources: Resources, settings: Setting
     hourly = resources.cpus * prices.cpu_hour_price + resources.gpus * prices.gpu_hour_price
     if not hourly:
         raise BadInput(
-            "no hourly price is set, so the cost cannot be limited",
+            "cannot enforce a cost limit: no hourly price is set",
             "Set training.cpu_hour_price and gpu_hour_price, or limit the time: --max-time 2h.",
         )
     return cost / hourly * _HOUR_S

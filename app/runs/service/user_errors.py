@@ -39,8 +39,8 @@ def user_errors(*projects: Path) -> Iterator[None]:
         if isinstance(error, SystemExit) and is_interrupt(error):
             raise
         for project in projects:
-            if (located := _with_location(error, project.resolve())) is not None:
-                raise located from error
+            if (located_error := _with_location(error, project.resolve())) is not None:
+                raise located_error from error
         if isinstance(error, SystemExit):
             raise TrainingError(_summarize_error(error), _HINT) from error
         if failure := _model_failure(error):

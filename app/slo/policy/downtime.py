@@ -12,7 +12,7 @@ from tondo.serving.front_door.report import Report
 
 
 class Downtime(NamedTuple):
-    """A period (UTC µs) in which the fraction ``share`` of the proxies was down."""
+    """An outage period (UTC µs). ``share`` is the fraction of proxies that were down."""
 
     start: int
     end: int
@@ -45,7 +45,7 @@ def _is_up(proxy: Report, time: int) -> bool:
 def estimates(
     periods: Iterable[Downtime], rates: Mapping[str, float], boundaries: Sequence[int]
 ) -> Iterator[tuple[int, str, int]]:
-    """Yields the time, model and number of lost requests, given request rates per µs.
+    """Estimates lost requests from per-µs request rates, yielding (timestamp, model, count).
 
     Periods are split at ``boundaries`` to spread a long outage's failures over time.
     """

@@ -79,7 +79,7 @@ class Period:
 
 
 def percent(fraction: float) -> str:
-    """Formats a fraction with enough digits for five nines. Only exactly 1 is shown as 100%."""
+    """Formats a fraction as a percentage with five-nines precision, never rounding up to 100%."""
     return f"{fraction if fraction >= 1 else min(fraction, 0.99999):.3%}"
 
 

@@ -41,10 +41,10 @@ def publish_saved_state(home: Home) -> None:
             doors.publish_deployed(latency_slos(state))
 
 
-def flush_proxy_counts(clock: Clock, levels: SloLedger) -> bool:
+def flush_proxy_counts(clock: Clock, ledger: SloLedger) -> bool:
     """Flushes the proxies' counts to the ledger. Returns whether every proxy reported in time."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
-    levels.observe(doors.reports(), clock.now())
+    ledger.observe(doors.reports(), clock.now())
     return is_complete
 
 

@@ -86,7 +86,7 @@ class SloLedger:
             _record_reading(db, _record_increments(db, read, now), now, uptime=None)
 
     def observe(self, reports: Sequence[Report], now: int) -> None:
-        """Adds the proxies' new counts and their downtime.
+        """Records the request counts and downtime from new proxy reports.
 
         Requests cannot be counted during downtime, so failures are estimated from each model's
         request rate in the last minute of uptime.
@@ -147,9 +147,10 @@ class SloLedger:
         return {model: Counts(*counts) for model, *counts in rows}
 
     def recent_counts(self, length: int, now: int) -> dict[str, Counts]:
-        """Returns each model's counts for the last ``RECENT`` or ``WINDOW`` from running totals.
+        """Returns each model's request counts for the last ``length`` µs.
 
-        The totals may include up to one extra refresh interval.
+        ``length`` must be ``RECENT`` or ``WINDOW``. The counts come from running totals, which may
+        include up to one extra refresh interval.
         """
         if not self._path.exists():
             return {}
@@ -167,7 +168,7 @@ class SloLedger:
         return Counts(*map(int, rows[0])) if rows else Counts()
 
     def course(self, model: str, at: int) -> list[tuple[int, Counts]]:
-        """Returns one model's request counts per ``SPAN`` since ``at`` (UTC µs)."""
+        """Returns a model's request counts since ``at`` (UTC µs), in buckets of ``SPAN`` µs."""
         query = """SELECT at, answered, failed, late FROM spans
             WHERE model = ? AND at >= ? ORDER BY at"""
         return [(span, Counts(*counts)) for span, *counts in self._read(query, model, at)]
@@ -178,8 +179,8 @@ class SloLedger:
             return {}
         answered, failed = Counter[str](), Counter[str]()
         for (counts,) in self._read("SELECT counts FROM readings WHERE at > ?", now - MINUTE):
-            for model, (answers, failures) in orjson.loads(counts).items():
-                answered[model] += answers
+            for model, (successes, failures) in orjson.loads(counts).items():
+                answered[model] += successes
                 failed[model] += failures
         return {model: Counts(answered[model], count) for model, count in failed.items() if count}
 
@@ -235,7 +236,10 @@ def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
 def _record_reading(
     db: sqlite3.Connection, rows: Iterable[_Row], now: int, uptime: float | None
 ) -> None:
-    """Retains new counts for one minute of uptime, or of wall time if ``uptime`` is None."""
+    """Stores the latest request counts and evicts readings older than one minute.
+
+    Age is measured in uptime, or in wall-clock time if ``uptime`` is None.
+    """
     counts: dict[str, tuple[int, int]] = {}
     for _, model, answered, failed, _ in rows:
         before = counts.get(model, (0, 0))
