@@ -15,9 +15,10 @@ from tondo.features.values.dtypes import DType, element_of
 
 
 def validate_value(context: str, value: Any, dtype: DType) -> Any:
-    """Validates a value and converts it to row form: times to µs, and ints to floats if needed.
+    """Validates a value against ``dtype`` and returns its internal representation.
 
-    Raises BadInput for a value of another type; other types are never cast.
+    Timestamps are converted to µs, and ints to floats if needed. Raises BadInput for any other type
+    mismatch.
     """
     if isinstance(value, (np.generic, np.ndarray)):
         value = value.tolist()
@@ -31,7 +32,7 @@ def validate_value(context: str, value: Any, dtype: DType) -> Any:
         return {k: validate_value(context, v, element_of(dtype)) for k, v in value.items()}
     if dtype in _CONVERTERS and _CONVERTERS[dtype][0](value):
         return _CONVERTERS[dtype][1](value)
-    raise BadInput(f"{context}: {value!r} is not {dtype}", f"Use a value of type {dtype}.")
+    raise BadInput(f"{context}: {value!r} is not of type {dtype}", f"Use a value of type {dtype}.")
 
 
 def _is_int(value: Any) -> bool:

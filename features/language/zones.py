@@ -51,8 +51,8 @@ def warn_if_other_database(model: str, version: str) -> None:
     """Logs a warning, once, if a model was trained with another time zone database."""
     if version != DATABASE_VERSION:
         logging.getLogger("tondo").warning(
-            "%s was trained with the time zone database %s, but this machine has %s. Local times "
-            "differ in zones whose rules changed between the two.",
+            "%s was trained with time zone database %s, but this machine has %s. Local times "
+            "differ in zones whose rules changed between these versions.",
             model,
             version,
             DATABASE_VERSION,
@@ -61,7 +61,7 @@ def warn_if_other_database(model: str, version: str) -> None:
 
 @cache
 def zone_names() -> frozenset[str]:
-    """The names of all time zones."""
+    """Returns the names of all IANA time zones."""
     return frozenset(resources.files(tzdata).joinpath("zones").read_text("utf-8").split())
 
 
@@ -78,7 +78,7 @@ def _suggest_zone(name: str) -> str:
     if offset := re.fullmatch(r"(?i:utc|gmt)? ?([+-]\d\d?)(:?\d\d)?", name):
         fixed = f"Etc/GMT{-int(offset[1]):+}"
         is_known = fixed in zone_names() and (offset[2] or "00").endswith("00")
-        return f"That fixed offset is {fixed!r}, with the sign reversed." if is_known else ""
+        return f"For that fixed offset, use {fixed!r} (the sign is reversed)." if is_known else ""
     ending = "/" + name.lower().replace(" ", "_")
     matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(ending))
     matches = matches or difflib.get_close_matches(name, sorted(zone_names()), n=1)
@@ -88,7 +88,7 @@ def _suggest_zone(name: str) -> str:
 @cache
 def _load_zone(name: str) -> ZoneInfo:
     if name not in zone_names():
-        raise ValueStateError(f"{name!r} is not a time zone")
+        raise ValueStateError(f"unknown time zone {name!r}")
     with resources.files(tzdata).joinpath(f"zoneinfo/{name}").open("rb") as file:
         return ZoneInfo.from_file(file, key=name)
 
@@ -114,7 +114,10 @@ def local_time(time: int, zone: str) -> int:
 
 
 def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, None, Mask]:
-    """Converts a column to local times. Returns the values, None (no nulls) and an error mask."""
+    """Converts a column of UTC timestamps to local time.
+
+    Returns (values, null mask, error mask). The null mask is always None.
+    """
     names = zones.tolist()
     codes = {name: code for code, name in enumerate(dict.fromkeys(names))}
     zone_codes = np.fromiter(map(codes.__getitem__, names), np.int32, len(names))

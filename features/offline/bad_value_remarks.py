@@ -31,7 +31,7 @@ def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]
     if nans:
         remarks.append(
             f"Some values are NaN: {_format_counts(nans, total)}. One NaN in the events makes a "
-            "sum, mean or extreme NaN, and fill_null() does not replace it. Load missing numbers "
+            "sum, mean, min or max NaN, and fill_null() does not replace it. Load missing numbers "
             'as nulls, or skip NaN with .where(col("x") == col("x")).'
         )
     return remarks
@@ -41,9 +41,12 @@ def error_remarks(
     causes: Causes,
     errors: Mapping[str, int],
     total: str,
-    effect: str = "They are null, even after fill_null(), and have the state error online",
+    effect: str = "These values are null even after fill_null(), and their online state is error",
 ) -> list[str]:
-    """Returns one remark per set of causes. ``total`` is a phrase such as "9 rows"."""
+    """Returns warnings about values that could not be computed, grouped by cause.
+
+    ``total`` is a formatted row count, such as "9 rows".
+    """
     groups: dict[tuple[str, ...], dict[str, int]] = {}
     for ref, count in errors.items():
         groups.setdefault(causes[ref], {})[ref] = count
@@ -88,7 +91,7 @@ def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) 
         yield from failure_causes(annotate_types(expr, columns))
     of = aggregation.of
     if aggregation.kind == "sum" and of is not None and annotate_types(of, columns).dtype == "int":
-        yield "an integer beyond 64 bits"
+        yield "a 64-bit integer overflow"
     if aggregation.kind in _LIMITS:
         yield _LIMITS[aggregation.kind]
     if aggregation.group is not None:

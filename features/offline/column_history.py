@@ -1,4 +1,4 @@
-"""Finds stored rows that lack a column that a view reads, for example after a rename."""
+"""Finds stored rows that are missing a view's input column, for example after a rename."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Ite
         if count := (counts.empty if name in unfilled else counts.absent)[name]:
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored without the column "
-                f"{name!r}, so models see nulls for those rows. To fill it, load the rows "
-                "again with --replace"
+                f"{name!r}, so models see nulls for those rows. To backfill the column, reload "
+                "the rows with --replace"
             )
 
 
 def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
-    """Reports rows without an event id, which later loads cannot deduplicate against."""
+    """Warns about rows that cannot be deduplicated because they have no event id."""
     if source.id_columns and _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         columns = [*_time_columns(source), *source.id_columns]
@@ -128,7 +128,8 @@ class _ColumnGaps:
             when = "before it had" if count == counts.absent[name] else "without"
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored {when} the column "
-                f"{name!r}, so {features} has no values from them. To fill it, {self._remedy}"
+                f"{name!r}, so they contribute nothing to {features}. "
+                f"To backfill the column, {self._remedy}"
             )
 
     def _sequence_remarks(self) -> Iterator[str]:
@@ -138,7 +139,7 @@ class _ColumnGaps:
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {source.sequence!r} "
                 f"(sequence=), so first() and last() in {self.view.name} order them by value "
-                f"where times are equal. To fill it, {self._remedy}"
+                f"when timestamps are tied. To backfill the column, {self._remedy}"
             )
 
     def _before_image_remarks(self) -> Iterator[str]:
@@ -152,19 +153,19 @@ class _ColumnGaps:
         ):
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {flag!r} "
-                "(before_image=), so "
-                f"none of them cancels an earlier row. If some should, {self._remedy}"
+                "(before_image=), so these rows do not retract earlier rows. "
+                f"If they should, {self._remedy}"
             )
 
     def _no_history(self, name: str, features: str) -> str:
         return (
-            f"no row of {self.view.source.table} has a value in the column {name!r}, so {features} "
+            f"column {name!r} is null in every row of {self.view.source.table}, so {features} "
             f"has no history. If the column was renamed, keep its old name in the source, or "
             f"{self._remedy}"
         )
 
     def _count_never_loaded(self, name: str) -> int:
-        """Counts the rows that were stored without a column, as opposed to with a null."""
+        """Counts the rows loaded without this column, excluding rows with an explicit null."""
         is_unfilled = self.table is not None and name in unfilled_columns(self.table)
         return (self.counts.empty if is_unfilled else self.counts.absent)[name]
 
@@ -194,8 +195,8 @@ def _format_row_count(source: Source, counts: NullCounts, count: int) -> str:
 
 def _remedy(source: Source, counts: NullCounts) -> str:
     if source.at is not None:
-        return "fill the column in that table"
+        return "populate the column in the external table"
     command = f"tondo features ingest {source.name} FILE --replace"
     if source.has_facts or counts.nulls[source.event_time]:  # no range has rows without a time
-        return f"load all rows again: {command} all"
-    return f"load the rows again: {command} FROM/UNTIL"
+        return f"reload all rows: {command} all"
+    return f"reload the rows: {command} FROM/UNTIL"

@@ -38,26 +38,34 @@ def column_period_remarks(
         for period in _empty_periods(rows_by_day, counts) if counts else ["in any row"]:
             yield (
                 f"{table.address} has no value in {name!r} {period}, so features skip those rows. "
-                "If the column was renamed, fill it from the other one in that table"
+                "If the column was renamed, merge the old and new columns in that table"
             )
 
 
-def load_period_remarks(read: LoadReader, time: str, stored: NullCounts) -> Iterator[str]:
-    """Reports periods of a load in which a column is empty. ``stored`` includes the load."""
-    names = [name for name in +stored.nulls if name != time]
+def load_period_remarks(read: LoadReader, time: str, null_counts: NullCounts) -> Iterator[str]:
+    """Warns about time ranges in which a newly loaded column is entirely null.
+
+    ``null_counts`` contains the table's null counts after the load.
+    """
+    names = [name for name in +null_counts.nulls if name != time]
     if not names:
         return
     rows_by_day, values = _count_by_day(read([time, *names]), time, names)
-    loaded = rows_by_day.total()
+    loaded_count = rows_by_day.total()
     for name, counts in values.items():
         periods = list(_empty_periods(rows_by_day, counts)) if counts else []
-        if not counts and stored.rows > loaded > 1:
-            earlier_null_rate = (stored.nulls[name] - loaded) / (stored.rows - loaded)
+        if not counts and null_counts.rows > loaded_count > 1:
+            earlier_null_rate = (null_counts.nulls[name] - loaded_count) / (
+                null_counts.rows - loaded_count
+            )
             periods = ["at all, unlike the stored rows"] * (
-                earlier_null_rate**loaded < _SIGNIFICANCE_LEVEL
+                earlier_null_rate**loaded_count < _SIGNIFICANCE_LEVEL
             )
         for period in periods:
-            yield f"these rows have no value in {name!r} {period}, so its features skip them"
+            yield (
+                f"these rows have no value in {name!r} {period}, so features that use this column "
+                "skip them"
+            )
 
 
 def _count_by_day(
@@ -79,7 +87,7 @@ def _counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
 
 
 def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> Iterator[str]:
-    """Yields the leading, trailing and largest inner gap, if statistically significant."""
+    """Describes statistically significant null runs: leading, trailing and largest interior."""
     first, last = min(values_by_day), max(values_by_day)
 
     def rows_in(days: Iterable[int]) -> int:

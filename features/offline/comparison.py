@@ -19,12 +19,15 @@ from tondo.features.offline.load_review import LoadReader, rows_text
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """The differences between files and a table's loaded rows. Duplicates count separately.
+    """The differences between input files and a table. Duplicate rows are counted separately.
 
-    ``added`` rows are only in the files, and ``missing`` ones only in the table. ``repeated`` rows
-    of the new files are already stored, and ``changed`` ones have a stored event id but other
-    values. The table also has ``streamed`` rows. ``filled`` columns have values only in the files,
-    and are not compared.
+    Attributes:
+        added: Rows that are only in the files.
+        missing: Loaded rows that are only in the table.
+        repeated: Rows in the new files that are already stored.
+        changed: Rows in the new files that have a stored event id but different values.
+        streamed: Rows in the table that came from a stream.
+        filled: Columns that have values only in the files. These are not compared.
     """
 
     added: int
@@ -38,7 +41,7 @@ class Comparison:
 def compare(
     lake: Lake, source: Source, loaded: Iterable[pa.Table], new: Iterable[pa.Table]
 ) -> Comparison:
-    """Compares a source's table with the rows of already ``loaded`` files and ``new`` files."""
+    """Compares a source's table with the previously ``loaded`` files plus the ``new`` files."""
     table, names = LakeEvents(lake, source.table), [*source.given_columns]
     snapshot, empty, streamed = table.latest(), set(names), 0
     for rows in table.pieces(snapshot, [*names, OFFSET]):
@@ -49,23 +52,26 @@ def compare(
     stored = _RowDigests.of(
         (rows.filter(rows[OFFSET].is_null()) for rows in pieces), source, columns
     )
-    old, fresh = _RowDigests.of(loaded, source, columns), _RowDigests.of(new, source, columns)
-    both = np.concatenate([old.contents, fresh.contents])
-    is_repeated = np.isin(fresh.contents, stored.contents)
-    is_known_id = np.isin(fresh.ids, stored.ids) & (fresh.ids != 0)
+    old_digests, new_digests = (
+        _RowDigests.of(loaded, source, columns),
+        _RowDigests.of(new, source, columns),
+    )
+    file_hashes = np.concatenate([old_digests.contents, new_digests.contents])
+    is_repeated = np.isin(new_digests.contents, stored.contents)
+    is_known_id = np.isin(new_digests.ids, stored.ids) & (new_digests.ids != 0)
     return Comparison(
-        added=_count_unmatched(both, stored.contents),
-        missing=_count_unmatched(stored.contents, both),
+        added=_count_unmatched(file_hashes, stored.contents),
+        missing=_count_unmatched(stored.contents, file_hashes),
         repeated=int(is_repeated.sum()),
         changed=int((is_known_id & ~is_repeated).sum()),
         streamed=streamed,
-        filled=tuple(name for name in names if name in empty & fresh.with_values),
+        filled=tuple(name for name in names if name in empty & new_digests.with_values),
     )
 
 
 def reload_remarks(
-    new: LoadReader,
-    earlier: Callable[[Sequence[Condition]], LoadReader],
+    read_new: LoadReader,
+    stored_reader: Callable[[Sequence[Condition]], LoadReader],
     source: Source,
     views: Sequence[FeatureView],
     count: int,
@@ -79,29 +85,29 @@ def reload_remarks(
     if not source.has_facts:
         time, keys = source.event_time, (key for view in views for key in view.entity.keys)
         columns = [*dict.fromkeys([time, *(key for key in keys if key in source.columns)])]
-        times = [micros(rows[time]) for rows in new([time]) if rows.num_rows]
+        times = [micros(rows[time]) for rows in read_new([time]) if rows.num_rows]
         first, last = min(int(t.min()) for t in times), max(int(t.max()) for t in times)
-        stored = earlier([Condition(time, ">=", first), Condition(time, "<=", last)])
-        matches = _count_matches(new(columns), stored(columns), source, columns)
+        stored = stored_reader([Condition(time, ">=", first), Condition(time, "<=", last)])
+        matches = _count_matches(read_new(columns), stored(columns), source, columns)
         if 2 * matches > count:  # a few events may well share their time
             yield (
-                f"stored rows have the same {', '.join(columns)} as {rows_text(matches)} of this "
-                f"load, and both count. {hint}"
+                f"this load contains {rows_text(matches)} with the same {', '.join(columns)} as "
+                f"stored rows, so these events may be counted twice. {hint}"
             )
         return
     columns = [*source.given_columns]
-    matches = _count_matches(new(columns), earlier(())(columns), source, columns)
+    matches = _count_matches(read_new(columns), stored_reader(())(columns), source, columns)
     if matches and views:
         yield (
-            f"{matches:,} of these rows were in {source.table} already. Features use the latest, "
-            f"but for a model trained on this table they count twice. {hint}"
+            f"{matches:,} of these rows were already in {source.table}. Features use the latest "
+            f"copy, but a model trained directly on this table sees both copies. {hint}"
         )
     elif matches:
         yield (
-            f"{matches:,} of these rows were in {source.table} already and now count twice. " + hint
+            f"{matches:,} of these rows were already in {source.table} and now count twice. " + hint
         )
     elif not views:
-        yield f"these rows were added to the earlier ones, which still count. {hint}"
+        yield f"the new rows were appended and did not replace the existing rows. {hint}"
 
 
 def count_copies(read: LoadReader, source: Source) -> int:
@@ -115,7 +121,7 @@ def overlap_remarks(new: LoadReader, source: Source) -> Iterator[str]:
     """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
     if copies := count_copies(new, source):
         yield (
-            f"these files have {rows_text(copies)} equal to another in all columns of "
+            f"these files contain {rows_text(copies)} identical to another row in all columns of "
             f"{source.name}, and all copies are counted. If the files overlap, declare the id "
             f"columns with event_id= in the source, apply it, and run: "
             f"tondo features ingest {source.name} FILE --replace all"
@@ -125,7 +131,7 @@ def overlap_remarks(new: LoadReader, source: Source) -> Iterator[str]:
 def _count_matches(
     rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
-    """Counts the rows that match a row of ``others`` in ``columns``."""
+    """Counts the rows whose values in ``columns`` also occur in ``others``."""
     digests = _concat([_digests(piece, source, columns) for piece in rows])
     is_match = np.zeros(len(digests), dtype=bool)
     for piece in others:

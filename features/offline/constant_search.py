@@ -50,7 +50,7 @@ class ConstantSearch:
 
 
 def run_searches(searches: Sequence[ConstantSearch]) -> None:
-    """Runs the searches, with at most one pass over the tested columns of each table."""
+    """Searches the data for filter constants, scanning each table at most once."""
     by_table: dict[ColumnReader, dict[ConstantSearch, list[Expr]]] = {}
     for search in searches:
         for origin in search.origins:

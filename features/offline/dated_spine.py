@@ -64,14 +64,14 @@ def write_dated_spine(
     *,
     inclusive: bool = False,
 ) -> Path:
-    """Writes a row for each query time and each entity that was known then; returns ``out``.
+    """Writes a spine with one row per query time and known entity, and returns ``out``.
 
-    An entity is known once one of its events counts, as in a join with the plan's lag and the same
-    ``inclusive``. Without a step, that event must not be older than the start of the range.
+    An entity is known once a join with the same lag and ``inclusive`` setting would see one of its
+    events. If ``dates`` has no step, that event must not predate the range. ``snapshots`` maps
+    tables to snapshot ids and defaults to the latest.
 
-    ``snapshots`` maps tables to the snapshots to read, by default the latest. The order of rows has
-    no meaning but is always the same. Memory holds one bucket of entities at a time. Raises
-    BadInput if the plan's views have different keys.
+    Row order is arbitrary but deterministic. Only one bucket of entities is in memory at a time.
+    Raises BadInput if the plan's views have different keys.
     """
     keys, times, types = _shared_key(plan), dates.times(), spine_types(plan, time_column)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
@@ -94,7 +94,7 @@ def _shared_key(plan: ServicePlan) -> tuple[str, ...]:
     if len(keys) != 1 or plan.request_columns:
         needed = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
         raise BadInput(
-            f"the features need {needed} and do not all belong to one entity",
+            f"the selected features must all belong to one entity, but they require {needed}",
             "Select views of a single entity, or pass the rows with --spine FILE.",
         )
     return next(iter(keys))
@@ -108,7 +108,7 @@ def _first_events(
     snapshots: Mapping[str, int],
     folder: Path,
 ) -> Iterator[pa.Table]:
-    """Yields each batch's keys, with the time at which each key first became known."""
+    """Yields batches of entity keys with each key's earliest availability time."""
     views = {event_side(view): view.view for view in plan.views}.values()
     has_events = not all(view.source.has_facts for view in views)
     for view in views:

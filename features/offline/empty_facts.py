@@ -35,11 +35,11 @@ def stale_value_remarks(
         columns = [*dict.fromkeys(c for name in stale for c in fields.columns_of(name))]
         name, keys = next(iter(stale.items()))
         yield (
-            f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but had "
-            "a value before, in "
+            f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but "
+            "previously had a value. Affected columns: "
             f"{', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
             f"{', …' * (len(columns) > _MAX_COLUMNS_SHOWN)} "
-            f"(such as for {fields.key_text(new, keys[0])}). last() in {view.name} keeps the "
+            f"(example key: {fields.key_text(new, keys[0])}). last() in {view.name} keeps the "
             "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
             f"inside last() in the feature {name}"
         )
@@ -104,5 +104,5 @@ class _LastValueFields:
 
 
 def _is_last_value(spec: Aggregation) -> bool:
-    """Checks for a scalar ``last()``. Lists and maps combine several rows by design."""
+    """Checks whether an aggregation is a ``last()`` that returns a scalar, not a list or map."""
     return spec.kind == "last" and not spec.k and spec.group is None

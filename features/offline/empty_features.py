@@ -1,4 +1,4 @@
-"""Finds features that are empty for every entity, in a join result or due to stale data."""
+"""Detects features that are entirely empty in a join result or whose events have expired."""
 
 from __future__ import annotations
 
@@ -113,10 +113,14 @@ def _newest_event(view: FeatureView, lake: Lake, cut: int, threshold: int) -> in
     source = view.source
     table, column = events_of(source, lake), source.event_time
     snapshot = table.latest()
-    served = [] if source.stream else [Condition(source.available_at, "<", cut)]
+    conditions = [] if source.stream else [Condition(source.available_at, "<", cut)]
     # Fresh data is the usual case, and needs only the newest files.
-    for piece in table.pieces(snapshot, [column], [*served, Condition(column, ">=", threshold)]):
+    for piece in table.pieces(
+        snapshot, [column], [*conditions, Condition(column, ">=", threshold)]
+    ):
         if piece.num_rows:
             return int(micros(piece.column(column)).max())
-    times = (piece.column(column).drop_null() for piece in table.pieces(snapshot, [column], served))
+    times = (
+        piece.column(column).drop_null() for piece in table.pieces(snapshot, [column], conditions)
+    )
     return max((int(micros(each).max()) for each in times if len(each)), default=None)

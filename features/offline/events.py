@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class EventFile:
-    """One Parquet file of a source's table; ``bucket`` is None without buckets or for null keys.
+    """A Parquet data file in a source's table.
 
-    ``first`` is the number of its first row across all files of the table.
+    ``bucket`` is None if the table is not bucketed or the keys are null. ``first`` is the
+    table-wide index of the file's first row.
     """
 
     path: str
@@ -47,8 +48,10 @@ class EventFiles:
     buckets: int = 0
 
     def __post_init__(self) -> None:
-        firsts = itertools.accumulate((file.rows for file in self.files), initial=0)
-        files = (replace(f, first=first) for f, first in zip(self.files, firsts, strict=False))
+        row_offsets = itertools.accumulate((file.rows for file in self.files), initial=0)
+        files = (
+            replace(f, first=offset) for f, offset in zip(self.files, row_offsets, strict=False)
+        )
         object.__setattr__(self, "files", tuple(files))
 
     @property
@@ -57,9 +60,10 @@ class EventFiles:
         return sum(file.rows for file in self.files)
 
     def is_bucketed_for(self, view: ViewPlan, buckets: int) -> bool:
-        """Whether the files are already split by the view's key, into a multiple of ``buckets``.
+        """Checks whether the table's existing bucketing can be reused for a view.
 
-        A key's bucket among 4 is its bucket among 16, modulo 4.
+        The table must be bucketed by the view's key, and its bucket count must be a multiple of
+        ``buckets``. This works because ``hash % 4 == hash % 16 % 4``.
         """
         keys = view.view.entity.keys
         return keys == (self.bucket_by,) and self.buckets % buckets == 0
@@ -83,19 +87,22 @@ def read_files(
 
 
 def iter_file_tables(
-    files: Sequence[EventFile], source: Source, columns: Sequence[str], repeated: Sequence[str] = ()
+    files: Sequence[EventFile],
+    source: Source,
+    columns: Sequence[str],
+    duplicate_files: Sequence[str] = (),
 ) -> Iterator[pa.Table]:
-    """Yields one table per file, skipping the row numbers listed in the ``repeated`` files."""
+    """Yields one table per file, skipping the row numbers listed in ``duplicate_files``."""
 
     def read(file: EventFile) -> pa.Table:
-        return _read_file(file, source, columns, repeated)
+        return _read_file(file, source, columns, duplicate_files)
 
     if files:
         yield from read_each(read, files, files[0].path)
 
 
 def _read_file(
-    file: EventFile, source: Source, columns: Sequence[str], repeated: Sequence[str]
+    file: EventFile, source: Source, columns: Sequence[str], duplicate_files: Sequence[str]
 ) -> pa.Table:
     # One file, not a dataset: folders named like key=value must not become columns.
     files, path = file_system(file.path)
@@ -104,7 +111,7 @@ def _read_file(
         table = table.append_column(name, pa.nulls(table.num_rows, to_arrow(source.columns[name])))
     table = table.select(columns)
     mask = np.ones(table.num_rows, dtype=bool)
-    for path in repeated:
+    for path in duplicate_files:
         numbers = open_partition(path, 0).column(0).to_numpy()
         low, high = np.searchsorted(numbers, [file.first, file.first + table.num_rows])
         mask[numbers[low:high] - file.first] = False
@@ -116,7 +123,7 @@ _TOGETHER = 500_000
 
 
 class LakeEvents:
-    """The events in a lake table. An empty table has snapshot 0."""
+    """Reads events from a lake table. Snapshot 0 represents an empty table."""
 
     def __init__(self, lake: Lake, name: str) -> None:
         self._lake = lake
@@ -150,7 +157,7 @@ class LakeEvents:
     def pieces(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> Iterator[pa.Table]:
-        """Yields a snapshot's matching rows, in batches of data files if the lake has files."""
+        """Yields a snapshot's matching rows in batches."""
         yield self.scan(0, columns)
         lake: Any = self._lake
         if snapshot and not hasattr(lake, "files"):

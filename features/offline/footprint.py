@@ -1,4 +1,4 @@
-"""A table's usage for quota checks, updated incrementally from new snapshots."""
+"""Tracks a table's storage and row usage incrementally, for quota checks."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Footprint:
 
     @property
     def bytes(self) -> int:
-        """The size of the data files of the latest snapshot."""
+        """The total size of the latest snapshot's data files, in bytes."""
         return 0 if self.last is None else self.last.bytes
 
     def rows_since(self, start: int) -> int:
@@ -64,8 +64,8 @@ class Footprint:
         return self.load_totals[count - 1] if count else 0
 
 
-def loads(history: History, is_whole: bool = True) -> Iterator[tuple[int | None, Snapshot, int]]:
-    """Yields (previous id, snapshot, rows added) for each load that is not from a stream.
+def loads(history: History, is_complete: bool = True) -> Iterator[tuple[int | None, Snapshot, int]]:
+    """Yields (previous snapshot id, snapshot, rows added) for each batch load.
 
     Skips snapshots whose predecessor has expired, because the difference is unknown.
     """
@@ -73,7 +73,7 @@ def loads(history: History, is_whole: bool = True) -> Iterator[tuple[int | None,
     steps: list[tuple[Snapshot | None, Snapshot]] = [
         (before, after) for before, after in pairwise(snapshots) if before.until == after.at
     ]
-    if is_whole and snapshots and snapshots[0].at == history.begun:
+    if is_complete and snapshots and snapshots[0].at == history.begun:
         steps.insert(0, (None, snapshots[0]))
     for before, after in steps:
         rows = after.rows + after.removed_rows - after.repeated_rows

@@ -127,16 +127,17 @@ def ingest(
     format: Format | None = None,
     needed: RequiredColumns | None = None,
 ) -> IngestReport:
-    """Adds files, or folders of files, to the source's table in one atomic snapshot.
+    """Appends files or folders to a source's table in one atomic snapshot.
 
-    Files that the table already has (by the digest of their bytes) are skipped, unless ``again``;
-    so are single rows if the source has an ``event_id``. A row that differs from the stored one
-    with its id is never added. ``future_tolerance`` is in µs. ``format`` overrides the format that
-    the source declares. If the source declares no schema, columns that are not ``needed`` may be
-    left out.
+    Previously loaded files (identified by content hash) are skipped unless ``again`` is true. The
+    same applies to individual rows if the source has an ``event_id``. A row that conflicts with a
+    stored event is never added.
 
-    Raises NotFound for a missing file, BadInput with file, column and row for data that does not
-    match the source, Unavailable if the disk is full. Nothing is added then.
+    ``future_tolerance`` is in µs. ``format`` overrides the source's format. If the source has no
+    schema, columns not in ``needed`` may be skipped.
+
+    Raises NotFound for a missing file, BadInput for invalid data, or Unavailable if the disk is
+    full. No rows are added after an error.
     """
     plan = plan_ingest(lake, source, files, again=again, format=format, needed=needed)
     if not plan.todo:
@@ -185,7 +186,7 @@ class IngestPlan:
         remarks: Iterable[Remarks] = (),
         known: int = 0,
     ) -> IngestReport:
-        """Builds the report for a committed load, adding ``remarks`` to the files' remarks."""
+        """Builds the report for a committed load, including any additional ``remarks``."""
         skipped, conflicting = known if self.source.event_id else 0, counts["conflicting"]
         broken = {
             key.removeprefix(RULE_VIOLATION_PREFIX): n
@@ -251,12 +252,13 @@ def plan_ingest(
     needed: RequiredColumns | None = None,
     replacing: bool = False,
 ) -> IngestPlan:
-    """Checks the files' columns, creates the table and finds the files that are new to it.
+    """Validates the files' columns, creates the table and selects the files to load.
 
-    ``again`` reads all files. ``replacing`` reads known files too, but only one of several copies.
+    Previously loaded files are skipped by default. ``again`` selects every file. ``replacing`` also
+    selects previously loaded files, but deduplicates identical inputs.
     """
     paths = list(paths)
-    source, rows, left_out = open_rows(lake, source, paths, format, needed)
+    source, rows, skipped_columns = open_rows(lake, source, paths, format, needed)
     lake.create(source_table(source))
     table = lake.describe(source.table)
     digests = {part.file: digest_of(part, source) for part in rows}
@@ -278,7 +280,7 @@ def plan_ingest(
         skipped=tuple(str(part.file.path) for part in rows if part.file not in files),
         digests=tuple(digests.values()),
         digest=" ".join(recorded),
-        left_out=left_out,
+        left_out=skipped_columns,
         is_first=not table.rows,
         remarks=skip.remarks,
         marks=marks_for_append(table, source, format),
@@ -292,11 +294,11 @@ def open_rows(
     format: Format | None = None,
     needed: RequiredColumns | None = None,
 ) -> tuple[Source, list[TypedRows], Mapping[str, str]]:
-    """Opens files. Returns the source with its schema, the files, and the skipped columns.
+    """Opens input files. Returns (source with resolved schema, readers, skipped columns).
 
-    Raises BadInput if the source is read-only or a file lacks a required column. With a declared
-    schema, all columns are required (for JSON, only the times). Otherwise, only those that features
-    need are.
+    Raises BadInput if the source is read-only or a file lacks a required column. If the source
+    declares a schema, all columns are required (only timestamp columns for JSON). Otherwise, only
+    the columns used by features are required.
     """
     if source.at is not None:
         raise BadInput(
@@ -306,23 +308,26 @@ def open_rows(
     # A file may be named twice, such as by itself and through its folder.
     files = [*{os.path.abspath(file.path): file for file in data_files(paths)}.values()]
     format = (format or Format()).over(source.format)
-    left_out: Mapping[str, str] = {}
+    skipped_columns: Mapping[str, str] = {}
     required: Collection[str] | None = None
     if source.schema is None:
         required = {*source.named_columns, *(needed or {})}
-        source, left_out = with_open_schema(lake, source, files, format, needed or {})
+        source, skipped_columns = with_open_schema(lake, source, files, format, needed or {})
     readers = []
     for file in files:
         rows = TypedRows.of(file, source.columns, format)
         _check_columns(rows, source, required)
         reason = f"not in the schema of {source.name}"
-        left_out = {**left_out, **{n: reason for n in rows.others if n not in left_out}}
+        skipped_columns = {
+            **skipped_columns,
+            **{n: reason for n in rows.others if n not in skipped_columns},
+        }
         readers.append(rows)
-    return source, readers, left_out
+    return source, readers, skipped_columns
 
 
 def _check_columns(rows: TypedRows, source: Source, required: Collection[str] | None) -> None:
-    """Raises BadInput for missing columns. JSON rows may omit all columns but the times."""
+    """Raises BadInput for missing columns. JSON input requires only the timestamp columns."""
     is_json = rows.file.kind == "json"
     if required is None:
         required = (source.event_time, source.available_at) if is_json else source.given_columns
@@ -372,40 +377,42 @@ class RowValidator:
         if self.source.has_facts:
             now = self.latest - self.tolerance
             rows = with_times(rows, ALWAYS if self.first else now, now)
-        event = rows.column(self.source.event_time)
-        available = rows.column(self.source.available_at).cast(pa.int64())
-        no_event = event.is_null().to_numpy()
-        no_available = available.is_null().to_numpy()
+        event_times = rows.column(self.source.event_time)
+        available_times = rows.column(self.source.available_at).cast(pa.int64())
+        no_event = event_times.is_null().to_numpy()
+        no_available = available_times.is_null().to_numpy()
         malformed = no_event | no_available
-        in_future = pc.fill_null(pc.greater(available, self.latest), False).to_numpy() & ~malformed
-        unexpected = self._find_violations(rows, malformed | in_future)
-        violates = np.any([np.zeros_like(in_future), *unexpected.values()], axis=0)
-        is_kept = self.source.keeps_unexpected
-        refused = malformed | in_future | (violates & (not is_kept))
-        malformed_count, rejected_count = int(malformed.sum()), int(refused.sum())
+        in_future = (
+            pc.fill_null(pc.greater(available_times, self.latest), False).to_numpy() & ~malformed
+        )
+        violations = self._find_violations(rows, malformed | in_future)
+        violates = np.any([np.zeros_like(in_future), *violations.values()], axis=0)
+        keeps_violations = self.source.keeps_unexpected
+        is_rejected = malformed | in_future | (violates & (not keeps_violations))
+        malformed_count, rejected_count = int(malformed.sum()), int(is_rejected.sum())
         self.counts.update(
             accepted=rows.num_rows - rejected_count,
             malformed=malformed_count,
             refused=rejected_count - malformed_count,
         )
-        self.counts["unexpected"] += int(violates.sum()) * is_kept
+        self.counts["unexpected"] += int(violates.sum()) * keeps_violations
         for reason, mask in (
             (f"no {self.source.event_time}", no_event),
             (f"no {self.source.available_at}", no_available & ~no_event),
             (future_event_reason(self.source, self.tolerance), in_future),
-            *unexpected.items(),
+            *violations.items(),
         ):
             if mask.any():
                 self._add_dead_letters(rows.filter(pa.array(mask)), reason, file)
-        self.counts.update({reason: int(mask.sum()) for reason, mask in unexpected.items()})
-        valid = rows.filter(pa.array(~refused)) if refused.any() else rows
+        self.counts.update({reason: int(mask.sum()) for reason, mask in violations.items()})
+        valid = rows.filter(pa.array(~is_rejected)) if is_rejected.any() else rows
         if known is None:
             return valid
-        new, differing = known.split(valid)
+        new, conflicting_rows = known.split(valid)
         self.counts["redelivered"] = known.redelivered
-        if differing.num_rows:
-            self.counts["conflicting"] += differing.num_rows
-            self._add_dead_letters(differing, conflict_reason(self.source), file)
+        if conflicting_rows.num_rows:
+            self.counts["conflicting"] += conflicting_rows.num_rows
+            self._add_dead_letters(conflicting_rows, conflict_reason(self.source), file)
         return new
 
     def _add_dead_letters(self, letters: pa.Table, reason: str, file: str) -> None:
@@ -428,7 +435,7 @@ class RowValidator:
         return masks
 
     def _next_duplicates(self, count: int) -> dict[int, str]:
-        """Advances by ``count`` rows; returns the reason for each duplicate among them, by row."""
+        """Consumes the next ``count`` rows and maps each duplicate's index to its reason."""
         if self.duplicates is None:
             return {}
         start, self._position = self._position, self._position + count
@@ -502,7 +509,10 @@ def dead_letter_name(source: Source) -> str:
 def store_dead_letters(
     lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str, accepted: int = 0
 ) -> None:
-    """Stores dead letters once per digest. ``accepted`` counts those that were also loaded."""
+    """Writes dead letters, unless ``digest`` was already written.
+
+    ``accepted`` is the number of dead letters that were also loaded into the source's table.
+    """
     if not letters:
         return
     table = dead_letter_table(source)
@@ -541,7 +551,7 @@ def _yield_then_store_dead_letters(
 
 
 def nothing_to_do(lake: Lake, plan: IngestPlan) -> IngestReport:
-    """Returns the report for a load whose files were all ingested before."""
+    """Returns the report for a load in which every file was already ingested."""
     report = plan.report(Counter(), lake.describe(plan.source.table).snapshot)
     return replace(report, nothing_to_do=True, remarks=plan.remarks)
 
@@ -684,8 +694,8 @@ def _check_in_range(
         if pc.any(outside).as_py():
             time = rows.filter(outside).column(source.event_time)[0].as_py()
             raise BadInput(
-                f"a row has {source.event_time} {time}, which is outside the range to replace",
-                "Widen the range to cover all rows of the files, or remove the rows outside it."
+                f"a row with {source.event_time} {time} is outside the range to replace",
+                "Widen the range to cover all rows in the files, or remove the rows outside it."
                 + "".join(f" {remark}" for remark in remarks),
             )
         yield rows

@@ -201,7 +201,7 @@ def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
 def read_snapshots(
     plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> dict[str, int]:
-    """Returns each table's snapshot from ``snapshots``, or the latest (0 if it is empty).
+    """Resolves the snapshot to read for each table, defaulting to the latest (0 if empty).
 
     Raises NotFound for a missing table, with a hint to ingest it.
     """
@@ -231,18 +231,21 @@ def pin_snapshots(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
 
 
 def files_of(
-    plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], outside: Mapping[str, EventFiles]
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    external_files: Mapping[str, EventFiles],
 ) -> dict[str, EventFiles] | None:
     """Returns each source's data files, or None for a lake without files.
 
-    ``outside`` maps external sources to their copied files.
+    ``external_files`` maps external sources to their copied files.
     """
     list_files = getattr(lake, "files", None)
     if list_files is None:
         return None
-    sources = dict(outside)
+    sources = dict(external_files)
     for name, (source, _) in columns_read(plan).items():
-        if name not in outside:
+        if name not in external_files:
             snapshot = snapshots[source.table]
             files = list_files(source.table, snapshot=snapshot) if snapshot else []
             spec = lake.describe(source.table).spec

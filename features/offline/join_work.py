@@ -43,7 +43,7 @@ class JoinJob:
 
     @property
     def spine(self) -> str:
-        """The spine as an exchange file, one batch per part."""
+        """The path of the spine's exchange file, which contains one batch per part."""
         return f"{self.folder}/spine.arrow"
 
     def keys_of_part(self, view: ViewPlan, part: int) -> str:
@@ -77,10 +77,10 @@ class EventChunk:
 
 @dataclass(frozen=True, slots=True)
 class BucketSlice:
-    """The part of an oversized bucket that one task computes.
+    """The portion of an oversized bucket that is assigned to one task.
 
-    It covers some features, for the rows with a query time in ``[start, end)``, UTC µs; None is
-    open. ``number`` is unique within the bucket.
+    A slice covers a subset of the features, for query times in ``[start, end)`` (UTC µs). A bound
+    of None means unbounded. ``number`` is unique within the bucket.
     """
 
     number: int
@@ -93,9 +93,9 @@ class BucketSlice:
 class BucketRange:
     """A stage 2 task that computes a view for one bucket and a range of spine parts.
 
-    There are ``rows`` events. If the table is bucketed by the view's key, they are in its own
-    ``files``, and the rows in ``repeated`` are skipped. Otherwise they are in ``exchanged``, the
-    files that stage 1 wrote.
+    ``rows`` is the event count. If the table is bucketed by the view's key, events are read
+    directly from ``files``, skipping the duplicates listed in ``repeated``. Otherwise they are read
+    from the stage 1 output in ``exchanged``.
     """
 
     job: JoinJob
@@ -110,7 +110,7 @@ class BucketRange:
 
     @property
     def view(self) -> ViewPlan:
-        """The view with the features that this task computes."""
+        """The view, restricted to the features that this task computes."""
         view = self.job.plan.views[self.index]
         if self.share is None:
             return view
@@ -163,16 +163,16 @@ def _is_windowed(view: ViewPlan, feature: str) -> bool:
 
 def read_task_events(work: BucketRange) -> pa.Table:
     """Reads the events needed to compute a task's features."""
-    view, source, share = work.view, work.view.view.source, work.share
+    view, source, bucket_slice = work.view, work.view.view.source, work.share
     if not (work.files or work.exchanged):
         types = source.columns
         return pa.schema([(n, to_arrow(types[n])) for n in view.source_columns]).empty_table()
     pieces = _read_batches(work, view.source_columns)
-    if share is None:
+    if bucket_slice is None:
         return pa.concat_tables(pieces)
-    start = None if share.start is None else _window_start(view, share.start)
+    start = None if bucket_slice.start is None else _window_start(view, bucket_slice.start)
     return pa.concat_tables(
-        filter_time_range(piece, source.event_time, start, share.end) for piece in pieces
+        filter_time_range(piece, source.event_time, start, bucket_slice.end) for piece in pieces
     )
 
 

@@ -83,7 +83,7 @@ class JoinedEvents:
 
 
 def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
-    """Checks whether a plan reads few events. The size of external tables is unknown."""
+    """Checks whether a plan's events fit in memory. Returns False for external tables."""
     is_external = any(view.view.source.at is not None for view in plan.views)
     return not is_external and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
 

@@ -9,9 +9,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 _SUSPICIOUS_FORMATS = {
-    r"^\d+\.0$": "is written like 7.0, which does not match 7",
-    r"^\d\.\d+E\+\d+$": "is written like 1.2E+11, which has lost digits",
-    r"^[\s\x{A0}]|[\s\x{A0}]$": "begins or ends with a space, which counts as part of it",
+    r"^\d+\.0$": "is formatted as a float (7.0 does not match 7)",
+    r"^\d\.\d+E\+\d+$": "is in scientific notation (like 1.2E+11), so digits were lost",
+    r"^[\s\x{A0}]|[\s\x{A0}]$": "has leading or trailing whitespace",
 }
 _SUSPICIOUS_PATTERN = "|".join(_SUSPICIOUS_FORMATS)
 
@@ -27,6 +27,6 @@ def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str
                 counts[name, problem] += pc.sum(pc.match_substring_regex(suspects, pattern)).as_py()
     for (name, problem), count in (+counts).items():
         yield (
-            f"in {count:,} of the rows of {where}, {name} {problem}. Keys and ids match only if "
-            "the strings are identical"
+            f"in {count:,} of the rows in {where}, column {name} {problem}. Keys and ids match "
+            "only if the strings are identical"
         )

@@ -64,7 +64,7 @@ class KnownRows:
         self._streamed_ids = _SeenIds(table, lambda rows: rows.filter(rows[OFFSET].is_valid()))
 
     def fresh(self, rows: pa.Table) -> pa.Table:
-        """Returns the rows that should be added."""
+        """Filters out already stored events and returns the rows to add."""
         return self.split(rows)[0]
 
     def split(self, rows: pa.Table) -> tuple[pa.Table, pa.Table]:
@@ -77,10 +77,10 @@ class KnownRows:
             self.count += 0 if self._again else int(self._match_rows(self._rows, rows).sum())
             return rows, rows.slice(0, 0)
         is_equal, is_loaded = self._match_rows(self._rows, rows), self._loaded_ids.has(rows)
-        is_taken = (
+        has_stored_id = (
             is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
         )
-        candidates = np.flatnonzero(is_taken & ~is_equal)
+        candidates = np.flatnonzero(has_stored_id & ~is_equal)
         differs = np.zeros(rows.num_rows, dtype=bool)
         differs[candidates] = ~self._match_rows(self._contents, rows.take(pa.array(candidates)))
         # A file may show that a streamed event was known earlier, so that copy is added.
@@ -94,13 +94,16 @@ class KnownRows:
         return rows.filter(pa.array(~dropped)), rows.filter(pa.array(differs))
 
     def ids_outside(self, start: int, end: int) -> Callable[[pa.Table], Mask]:
-        """Returns a predicate for ids stored with an event time outside ``[first, end)``."""
+        """Returns a predicate that tests whether a row's id is stored outside ``[start, end)``."""
         return self.values_outside(self._source.id_columns, start, end)
 
     def values_outside(
         self, columns: Sequence[str], start: int, end: int
     ) -> Callable[[pa.Table], Mask]:
-        """Returns a predicate for ``columns`` values stored outside ``[first, end)``."""
+        """Returns a predicate for rows that match a stored row outside ``[start, end)``.
+
+        Rows are compared on ``columns``.
+        """
 
         def outside(rows: pa.Table) -> pa.Table:
             times = micros(rows.column(self._source.event_time))
@@ -123,7 +126,7 @@ def non_null_mask(rows: pa.Table, columns: Sequence[str]) -> Mask:
 
 @contextmanager
 def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[KnownRows]:
-    """Pins the current snapshot of a source's table, for comparing new rows with it."""
+    """Creates a duplicate checker against the current snapshot of a source's table."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
         yield KnownRows(_table(lake, source, snapshot), again)
@@ -330,7 +333,7 @@ class NumberSet:
         self._runs: list[Numbers] = []
 
     def add(self, numbers: Numbers) -> None:
-        """Adds numbers, which may be repeated. Raises OSError if the disk fails."""
+        """Adds numbers to the set. Duplicates are allowed. Raises OSError on a disk failure."""
         run = np.sort(numbers)
         run = run[np.diff(run, prepend=~run[:1]) != 0]
         if not len(run):
@@ -350,7 +353,7 @@ class NumberSet:
         return are_known
 
     def _merge(self, a: Numbers, b: Numbers) -> Numbers:
-        """Merges two runs, part by part if they are large."""
+        """Merges two sorted runs, in chunks if they are large."""
         parts = 1 + (len(a) + len(b)) // IN_MEMORY
         if parts == 1:
             return np.sort(np.concatenate([a, b]))
@@ -432,7 +435,10 @@ def _hash_lists(lists: pa.Array) -> Words:
 
 
 def _hash_sequences(lengths: Ints, words: Ints, word: Callable[[Ints, int], Words]) -> Words:
-    """Hashes multi-word values. ``word`` returns the rows' words at an index."""
+    """Hashes variable-length sequences of 64-bit words.
+
+    ``word(rows, index)`` returns the word at ``index`` for each of the given rows.
+    """
     hashes = _mix(_SEEDS ^ lengths.astype(np.uint64))
     for index in range(int(words.max(initial=0))):
         rows = np.flatnonzero(words > index)

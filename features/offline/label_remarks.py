@@ -27,11 +27,11 @@ def label_remarks(
 ) -> Iterator[str]:
     """Warns if the label in a join result is always null or has conflicting values."""
     if is_always_null(joined, label.name):
-        timing_clause = "" if label.is_id else "happen at the row's time or later, and "
+        timing_clause = "" if label.is_id else "occur at or after the row's timestamp and "
         yield (
-            f"The label is empty in every row. Its event must have the row's "
-            f"{', '.join(label.on)}, {timing_clause}become known within {duration(label.horizon)} "
-            "after the row."
+            f"The label is empty in every row. A label event must match the row's "
+            f"{', '.join(label.on)}. It must also {timing_clause}become available within "
+            f"{duration(label.horizon)} after the row."
         )
         return
     with suppress(NotFound, Unavailable):  # an external table may have changed since
@@ -39,7 +39,7 @@ def label_remarks(
 
 
 def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
-    """Warns if outcomes have only dates, so that the horizon excludes its whole last day."""
+    """Warns if date-only label timestamps cause the horizon's last day to be excluded."""
     time = label.source.available_at
     if label.horizon % DAY or label.source.has_facts:
         return
@@ -53,13 +53,14 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     if len(np.unique(times % DAY)) <= 2 < len(times):
         days = label.horizon // DAY  # two more hours also cover a clock change
         yield (
-            f"{time} always has the same time of day. If the rows have it too, a label from "
-            f"exactly {days}d later is too late. To include it, use --within {days * 24 + 2}h."
+            f"{time} always has the same time of day. If the spine uses that time of day too, "
+            f"labels that arrive exactly {days}d later are excluded. To include them, "
+            f"use --within {days * 24 + 2}h."
         )
 
 
 def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
-    """Warns if several events tie for the label and only their values break the tie."""
+    """Warns if label events have the same key and timestamp but different values."""
     source = replace(label.source, lateness=None)  # late events are labels too
     order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
     names = list(dict.fromkeys((*label.on, *order)))

@@ -1,8 +1,9 @@
 """Attaches labels to spine rows from outcome events that arrive later.
 
-A label is the first value of an entity's events that happened at the row's time or later and became
-known within the horizon. As of the end of the horizon this is a windowed feature, so the feature
-join finds labels too. Features only see events before the row's time: no event is ever both.
+A label comes from the entity's first event that occurs at or after the row's timestamp and becomes
+available within the horizon. This is equivalent to a windowed feature evaluated at the end of the
+horizon, so labels reuse the feature join. Features use only earlier events, so no event contributes
+to both a row's features and its label.
 """
 
 from __future__ import annotations
@@ -95,7 +96,7 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
 
 
 def with_label(plan: ServicePlan, label: Label) -> ServicePlan:
-    """Adds the label's match columns to a plan.
+    """Adds the label's join columns to a plan.
 
     Text files have no types of their own, so their columns get the types that either plan needs.
     """
@@ -122,14 +123,14 @@ def write_labeled_spine(
     inclusive: bool = False,
     drop: bool = False,
 ) -> JoinReport:
-    """Writes a spine with its label, as input for the join with ``plan``.
+    """Adds the label column to a spine and writes the result to ``out`` as Parquet.
 
-    The label is null if none became known in time; with ``drop`` such rows are dropped. ``out`` is
-    Parquet. Raises BadInput if a feature of the plan would read the label.
+    Rows with no label within the horizon get a null, or are removed if ``drop`` is true. Raises
+    BadInput if a feature in ``plan`` would read the label.
     """
     if label.name in {*plan.request_columns, *plan.key_columns, time_column}:
         raise BadInput(
-            f"{plan.name} reads the spine's column {label.name!r}: the label would leak into it",
+            f"the label would leak into {plan.name}, which reads spine column {label.name!r}",
             "Rename the label.",
         )
     labels = label_plan(label, inclusive=inclusive)

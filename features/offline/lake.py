@@ -51,11 +51,12 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class ExpiredSnapshots:
-    """A table's record of its expired snapshots.
+    """Metadata that a table retains about its expired snapshots. Timestamps are in UTC µs.
 
-    ``begun`` is the time of the first snapshot. ``until`` has the end time, by id, of each kept
-    snapshot whose successor was removed. ``digests`` are those of the files that the removed
-    snapshots added. Times are UTC µs.
+    Attributes:
+        begun: The commit time of the table's first snapshot.
+        until: The end time of each retained snapshot whose successor has expired, by id.
+        digests: The digests of the files added by expired snapshots.
     """
 
     begun: int | None = None
@@ -63,10 +64,10 @@ class ExpiredSnapshots:
     digests: frozenset[str] = frozenset()
 
     def after(
-        self, snapshots: Sequence[Snapshot], gone: Collection[int], digests: Iterable[str]
+        self, snapshots: Sequence[Snapshot], expired_ids: Collection[int], digests: Iterable[str]
     ) -> ExpiredSnapshots:
-        """Returns the updated record after the ``gone`` snapshots, with ``digests``, expire."""
-        retained = [snapshot for snapshot in snapshots if snapshot.id not in gone]
+        """Returns a copy that also records the snapshots in ``expired_ids`` and their digests."""
+        retained = [snapshot for snapshot in snapshots if snapshot.id not in expired_ids]
         ends = (*(snapshot.at for snapshot in retained[1:]), None)
         return ExpiredSnapshots(
             begun=snapshots[0].at if self.begun is None else self.begun,
@@ -112,7 +113,7 @@ class History:
             if snapshot.at <= moment and (snapshot.until is None or moment < snapshot.until):
                 return snapshot.id
         days = sorted(tag for snapshot in self.snapshots for tag in snapshot.tags)
-        day_hint = f"Use the end of a day from {days[0]} to {days[-1]}. " if days else ""
+        day_hint = f"End-of-day snapshots exist from {days[0]} to {days[-1]}. " if days else ""
         raise NotFound(
             f"the snapshot of {self.table} from that time was removed",
             f"{day_hint}Run `tondo lake history {self.table}` to list all snapshots.",
@@ -188,7 +189,8 @@ class TableSpec:
         for column in new.schema:
             if types.get(column.name, column.type) != column.type:
                 raise Conflict(
-                    f"{self.name} has {column.name!r} as {types[column.name]}, not {column.type}",
+                    f"column {column.name!r} in {self.name} has type {types[column.name]}, "
+                    f"not {column.type}",
                     "Use a new column name for the new type, or use another table.",
                 )
         return pa.schema([column for column in new.schema if column.name not in types])
@@ -212,7 +214,8 @@ class TableSpec:
                 arrays.append(column if column.type == target.type else column.cast(target.type))
             except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
                 raise BadInput(
-                    f"{self.name}.{target.name} is {target.type}, not {column.type}: {error}",
+                    f"cannot convert column {self.name}.{target.name} from {column.type} "
+                    f"to {target.type}: {error}",
                     "Convert the column before you append it.",
                 ) from None
         return pa.Table.from_arrays(arrays, schema=self.schema)
@@ -240,7 +243,7 @@ class TableInfo:
 
     @property
     def bytes(self) -> int:
-        """The size of the data files of the latest snapshot; 0 in a lake without files."""
+        """The latest snapshot's total data file size, or 0 for an in-memory lake."""
         return int(self.summary.get("total-files-size", 0))
 
 
@@ -258,7 +261,7 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class EraseResult:
-    """The result of an erasure: rows removed, files read, files removed or replaced, and bytes."""
+    """Erasure statistics: rows erased, files scanned, and files and bytes removed or replaced."""
 
     rows: int = 0
     looked: int = 0
@@ -316,12 +319,12 @@ class Lake(Protocol):
     def erase(
         self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
     ) -> EraseResult:
-        """Removes rows from every snapshot, as if they had never been appended.
+        """Atomically removes rows from every snapshot, as if they had never been appended.
 
-        ``matches`` is called with tables of these columns. Snapshots keep their ids, other rows
-        their values and order, and digests stay known. The erasure is atomic. Afterwards no file of
-        the table contains the rows, not even leftovers of interrupted writes. If the erasure itself
-        is interrupted, the same call finishes it. Raises Conflict while others write.
+        ``matches`` receives batches containing ``columns`` and selects the rows to erase. Snapshot
+        ids, digests and all other rows, including their order, are preserved. Files orphaned by
+        interrupted writes are also deleted. Repeat the call to finish an interrupted erasure.
+        Raises Conflict if another process is writing.
         """
         ...
 
@@ -366,13 +369,14 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
 
 def unknown_table(name: str, tables: Iterable[str]) -> NotFound:
     """Builds the error for a missing table, suggesting similar names."""
-    return NotFound(f"the lake has no table {name!r}", did_you_mean(name, tables, "tables"))
+    return NotFound(f"table {name!r} not found in the lake", did_you_mean(name, tables, "tables"))
 
 
 def unknown_snapshot(name: str, snapshot: int) -> NotFound:
     """Builds the error for a missing or expired snapshot."""
     return NotFound(
-        f"{name} has no snapshot {snapshot}", f"Run `tondo lake history {name}` to list them."
+        f"table {name} has no snapshot {snapshot}",
+        f"Run `tondo lake history {name}` to list its snapshots.",
     )
 
 
@@ -385,16 +389,20 @@ def check_digest_is_new(name: str, digests: Collection[str], digest: str) -> Non
     """Raises Conflict if ``digest`` was already committed to the table."""
     for part in digest.split():
         if part in digests:
-            raise Conflict(f"{name} already has this data ({part})", "Use --again to add it again.")
+            raise Conflict(
+                f"{name} already has this data ({part})", "Pass --again to load it anyway."
+            )
 
 
 def next_summary(
-    before: Mapping[str, str], summary: Mapping[str, str] | None, digest: str, now: int
+    previous_summary: Mapping[str, str], summary: Mapping[str, str] | None, digest: str, now: int
 ) -> dict[str, str]:
-    """Builds a new snapshot's summary, carrying over the marks in ``before``."""
-    marks = {key: value for key, value in before.items() if key.startswith(MARK_PREFIX)}
-    at = max(now, int(before.get(AT, 0)))
-    return marks | dict(summary or {}) | {AT: str(at)} | ({DIGEST: digest} if digest else {})
+    """Builds a new snapshot's summary, inheriting persistent keys from the previous summary."""
+    marks = {key: value for key, value in previous_summary.items() if key.startswith(MARK_PREFIX)}
+    commit_time = max(now, int(previous_summary.get(AT, 0)))
+    return (
+        marks | dict(summary or {}) | {AT: str(commit_time)} | ({DIGEST: digest} if digest else {})
+    )
 
 
 _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {

@@ -52,20 +52,22 @@ def previous_locations(lake: LakeLocation) -> set[str]:
             raise
 
 
-def previous_locations_in(lake: LakeLocation, recorded: Iterable[str]) -> set[str]:
+def previous_locations_in(lake: LakeLocation, metadata_paths: Iterable[str]) -> set[str]:
     """Extracts a moved lake's old root locations from metadata paths."""
-    return {former for location in recorded if (former := previous_location(lake, location))}
+    return {
+        old_root for location in metadata_paths if (old_root := previous_location(lake, location))
+    }
 
 
-def previous_location(lake: LakeLocation, recorded: str) -> str | None:
+def previous_location(lake: LakeLocation, metadata_path: str) -> str | None:
     """Derives the lake's previous location from a table's recorded metadata path.
 
     Returns None if the table is missing from the current location, or if both paths refer to the
     same folder, since both may be in use.
     """
-    if recorded.startswith(f"{lake.tables}/"):
+    if metadata_path.startswith(f"{lake.tables}/"):
         return None
-    old_root, *table = recorded.rsplit("/", 4)[:3]
+    old_root, *table = metadata_path.rsplit("/", 4)[:3]
     is_present = _exists("/".join([lake.tables, *table]))
     return old_root if is_present and not _is_same_folder(old_root, lake.tables) else None
 

@@ -68,8 +68,8 @@ def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> It
         yield from conflict_remark(
             find_conflicts(read_on_time, source, source.id_columns),
             source.id_columns,
-            "the first to become available counts, and ties go to the row with the smallest "
-            "values. To choose another, load the corrected rows with --replace",
+            "the row that became available first wins, and ties go to the row with the smallest "
+            "values. To override this, load the corrected rows with --replace",
         )
     yield from review_facts(read, source, views)
     yield from dict.fromkeys(text for view in views for text in tie_remarks(read, source, view))
@@ -93,7 +93,7 @@ def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
     pieces = read([source.event_time, source.available_at])
     if count := sum(int(late(rows, source).sum()) for rows in pieces):
         yield (
-            f"{rows_text(count)} became known more than {duration(source.lateness)} after "
+            f"{rows_text(count)} arrived more than {duration(source.lateness)} after "
             f"{source.event_time} (lateness=), so features ignore them"
         )
 
@@ -122,8 +122,8 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
         yield (
             f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
-            f"{view.name} may take "
-            "their values from different rows. To break ties, set sequence= in the source"
+            f"{view.name} may take their values from different rows. "
+            "To break ties, set sequence= in the source"
         )
 
 
@@ -134,8 +134,8 @@ def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView])
             yield from conflict_remark(
                 find_conflicts(read, source, names),
                 [name for name in names if name != HELD_SINCE],
-                "features use the one with the largest values. To choose another, load a file "
-                "with one row for each key",
+                "features use the row with the largest values. To override this, load a file "
+                "with one row per key",
             )
 
 
@@ -146,14 +146,14 @@ def read_in_time(read: LoadReader, source: Source, columns: Sequence[str]) -> It
 
 
 def conflict_remark(result: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
-    """Reports any conflicts. Omits row values, because erasure does not cover remarks."""
+    """Warns about conflicting rows. Omits row values, since warnings cannot be erased."""
     if result.ids:
         more = ", …" if len(result.columns) > _MAX_COLUMNS_SHOWN else ""
         values = "1 value" if result.ids == 1 else f"{result.ids:,} values"
         yield (
             f"rows with the same {', '.join(names)} differ in "
             f"{', '.join(result.columns[:_MAX_COLUMNS_SHOWN])}"
-            f"{more} (duplicates of {values} in one load). Only one whole row is used: {outcome}"
+            f"{more} ({values} duplicated in one load). Rows are not merged: {outcome}"
         )
 
 
@@ -169,19 +169,19 @@ def find_conflicts(
 
     The other columns are only read if ids repeat. Rows with a null in their id are not compared.
     """
-    seen, repeated, has_repeats = NumberSet(), NumberSet(), False
+    seen, duplicate_ids, has_repeats = NumberSet(), NumberSet(), False
     for rows in read(names):
         ids = column_digests(rows.filter(pa.array(non_null_mask(rows, names))), source, names)
-        repeats = ids[~_add_new(seen, ids)]
-        repeated.add(repeats)
-        has_repeats |= bool(len(repeats))
+        batch_duplicates = ids[~_add_new(seen, ids)]
+        duplicate_ids.add(batch_duplicates)
+        has_repeats |= bool(len(batch_duplicates))
     if not has_repeats:
         return Conflicts()
-    others = compared or [name for name in source.given_columns if name not in names]
-    seen, differing, count = NumberSet(), NumberSet(), 0
-    values, columns = {name: NumberSet() for name in others}, set[str]()
-    for rows in read([*names, *others]):
-        duplicates = rows.filter(pa.array(repeated.has(column_digests(rows, source, names))))
+    value_columns = compared or [name for name in source.given_columns if name not in names]
+    seen, conflicting_ids, count = NumberSet(), NumberSet(), 0
+    values, columns = {name: NumberSet() for name in value_columns}, set[str]()
+    for rows in read([*names, *value_columns]):
+        duplicates = rows.filter(pa.array(duplicate_ids.has(column_digests(rows, source, names))))
         ids = column_digests(duplicates, source, names)
         is_repeat = ~_add_new(seen, ids)
         for name, digests in values.items():
@@ -190,8 +190,8 @@ def find_conflicts(
             )
             if differs.any():
                 columns.add(name)
-                count += int(_add_new(differing, ids[differs]).sum())
-    return Conflicts(count, tuple(name for name in others if name in columns))
+                count += int(_add_new(conflicting_ids, ids[differs]).sum())
+    return Conflicts(count, tuple(name for name in value_columns if name in columns))
 
 
 def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:

@@ -33,7 +33,7 @@ _REVERT_REMARK = "these files were loaded before, and their values now replace t
 
 @dataclass(frozen=True, slots=True)
 class SkippedFiles:
-    """The digests of the files to skip, and warnings if the table may differ from them."""
+    """The digests of previously loaded files to skip, with any related warnings."""
 
     digests: frozenset[str] = frozenset()
     remarks: tuple[str, ...] = ()
@@ -48,10 +48,11 @@ def files_to_skip(
     *,
     has_folder: bool,
 ) -> SkippedFiles:
-    """Finds the files that the table has already loaded, by digest.
+    """Identifies previously loaded files by digest.
 
-    Facts can go back to an earlier state: if all files are from before the latest load, none is
-    skipped. In a folder or next to a newer file, old files must not undo later changes.
+    For a facts source, passing only files that predate the latest load reverts to their values, so
+    nothing is skipped. Old files are still skipped if they are in a folder or are passed with a
+    newer file, to avoid undoing later changes by accident.
     """
     copies = Counter(file_contents)
     digests = set(copies)
@@ -89,12 +90,13 @@ def _skipped_file_remarks(
     elif not is_intact:
         yield (
             "skipped files that were loaded before, but rows have been replaced since. To revert "
-            "to these files, repeat the command with --replace all, or with the range of their rows"
+            "to these files, repeat the command with --replace all, or replace only the time "
+            "range that they cover"
         )
     if {*table.summary.get(_FORMATS, "").split()} - {_format_digest(format)}:
         yield (
-            f"{source.table} has rows that were read with other options, and skipped files are not "
-            "read again. "
+            f"{source.table} contains rows that were loaded with different options, and skipped "
+            "files are not reloaded. "
             + ("To add another sheet of a loaded workbook, use --again. " if format.sheet else "")
             + "To apply the new options, load all files with --replace all"
         )

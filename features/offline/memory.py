@@ -1,4 +1,4 @@
-"""A lake in memory, for tests and experiments."""
+"""An in-memory lake for tests and experiments."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ class MemoryLake:
         digest: str = "",
         summary: Mapping[str, str] | None = None,
     ) -> int:
-        """Adds rows as one snapshot and returns its id; raises Conflict for a known digest."""
+        """Appends rows and returns the snapshot id. Raises Conflict for a duplicate digest."""
         table = self._table(name)
         rows = table.conform(data)
         with self._lock:
@@ -159,7 +159,7 @@ class MemoryLake:
             return EraseResult(erased, len(table.snapshots), len(table.snapshots) if erased else 0)
 
     def describe(self, name: str) -> TableInfo:
-        """The current state of the table."""
+        """Returns a table's schema, row count and current snapshot."""
         table = self._table(name)
         latest = table.latest()
         summary = {} if latest is None else dict(table.summaries[latest])
@@ -174,7 +174,7 @@ class MemoryLake:
         return self._table(name).history()
 
     def versions(self) -> dict[str, str]:
-        """A hash of each table's history."""
+        """Maps each table name to a hash of its history."""
         return {name: str(hash(self.history(name))) for name in self.tables()}
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
@@ -183,7 +183,7 @@ class MemoryLake:
         return footprint.extended(self.history(name), self.describe(name).summary)
 
     def keeping_files(self) -> AbstractContextManager[None]:
-        """Does nothing, since there are no files."""
+        """Does nothing, since an in-memory lake has no files to protect."""
         return nullcontext()
 
     @contextmanager
@@ -226,7 +226,7 @@ class MemoryLake:
         return [ColumnSpan(len(values), ends["min"], ends["max"])] if len(values) else []
 
     def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
-        """Does nothing, because there are no files."""
+        """Does nothing, since an in-memory lake has no files to compact."""
         self._table(name)
         return CompactionResult()
 
@@ -247,7 +247,7 @@ class MemoryLake:
             return CleanupResult(len(expired))
 
     def tables(self) -> list[str]:
-        """The names of all tables, sorted."""
+        """Returns all table names in sorted order."""
         return sorted(self._tables)
 
     def _table(self, name: str) -> _Table:

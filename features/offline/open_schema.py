@@ -1,7 +1,7 @@
-"""Infers the columns of a source without a schema from its table and files.
+"""Infers a schemaless source's columns from its table and input files.
 
-A column that no feature reads never causes a file to be rejected. If its values fit no type, or not
-the table's type, the column is skipped and the report says why.
+A column that no feature uses never causes a file to be rejected. If its type is unsupported or
+conflicts with the table, the column is skipped and the reason is reported.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class _InferredColumns:
     left_out: dict[str, str] = field(default_factory=dict)
 
     def add(self, column: pa.Field, *, is_new: bool) -> None:
-        """Adds a column of a file, under the name that the definitions or the table use."""
+        """Registers a file column, using the matching name from the definitions or the table."""
         name = self.names.get(normalize_name(column.name), column.name)
         dtype, reason = self._infer_type(name, column.type)
         if name in self.types:
@@ -67,7 +67,10 @@ class _InferredColumns:
         return natural_type(arrow)
 
     def leave_out(self, error: BadColumn) -> None:
-        """Widens a column to float or skips it. Raises the error if a feature needs it."""
+        """Handles a conversion error by widening the column to float or skipping it.
+
+        Re-raises the error if a feature requires the column.
+        """
         name = error.column
         if name in self.widening:
             self.types[name] = "float"
@@ -98,20 +101,20 @@ def with_open_schema(
         reader = open_file(file, format, columns.types)
         if reader.schema is not None:
             repeated = duplicate_names(reader.names)
-            columns.left_out.update(dict.fromkeys(repeated, "it appears twice in the file"))
+            columns.left_out.update(dict.fromkeys(repeated, "the column appears twice in the file"))
             fields = [reader.schema.field(name) for name in reader.names if name not in repeated]
             for column in (*fields, *(pa.field(name, pa.string()) for name in file.folders)):
                 columns.add(column, is_new=column.name not in stored)
     if not columns.types:
         raise DefinitionError(
-            f"source {source.name!r} declares no schema, and {files[0].name} has no types",
-            f"Run `tondo features preview {files[0].path}`, which suggests a schema.",
+            f"source {source.name!r} declares no schema, and {files[0].name} has no column types",
+            f"Run `tondo features preview {files[0].path}` to get a suggested schema.",
         )
     for name in needed:
         if name in columns.left_out:
             reason = columns.left_out[name]
             raise BadInput(
-                f"{files[0].name}: features of {source.name} need {name!r}, but {reason}",
+                f"{files[0].name}: features of {source.name} require column {name!r}, but {reason}",
                 "Correct the column in the file.",
             )
     for file in files:
@@ -120,7 +123,7 @@ def with_open_schema(
 
 
 def _skip_invalid_columns(columns: _InferredColumns, file: DataFile) -> None:
-    """Test-reads columns whose conversion may fail, and skips those that do.
+    """Checks risky type conversions in advance and skips the columns that fail.
 
     Columns that features need are checked later, when all rows are read.
     """

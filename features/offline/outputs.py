@@ -44,7 +44,10 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
 
 
 def check_writable(path: Path) -> None:
-    """Raises the OSError that a write would raise, naming the real path, not a temporary one."""
+    """Raises OSError if ``path`` is not writable.
+
+    Unlike a failed atomic write, this reports the real path instead of a temporary path.
+    """
     folder = path.absolute().parent
     if path.is_dir():
         code, bad_path = errno.EISDIR, path
@@ -83,7 +86,7 @@ def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
 
 
 def _check_parquet(schema: pa.Schema) -> None:
-    """Raises BadInput for a column that Parquet has no type for, such as empty JSON objects."""
+    """Raises BadInput for column types that Parquet cannot store, such as empty structs."""
     for field in schema:
         if pa.types.is_nested(field.type) or pa.types.is_interval(field.type):
             try:
@@ -104,7 +107,7 @@ def _prepare_for_csv(table: pa.Table) -> pa.Table:
         try:
             table = table.set_column(index, field.name, _as_csv(table.column(index)))
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-            what = f"CSV cannot hold the values of {field.name!r}, whose type is {field.type}"
+            what = f"CSV cannot hold column {field.name!r} of type {field.type}"
             raise BadInput(what, "Use .parquet.") from None
     return table
 
@@ -123,13 +126,13 @@ def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 
 @contextmanager
 def replacing(path: Path) -> Iterator[Path]:
-    """An ``atomic_write`` that raises Unavailable if the disk fails."""
+    """Yields a temporary path that atomically replaces ``path``. Raises Unavailable on failure."""
     try:
         with atomic_write(path, unique_temporary(path)) as temporary:
             yield temporary
     except OSError as error:
         raise Unavailable(
-            f"{path} was not written: {error.strerror or error}",
+            f"cannot write {path}: {error.strerror or error}",
             "Check the free disk space and the permissions.",
         ) from error
 
@@ -148,9 +151,8 @@ def scratch_beside(out: Path) -> Iterator[Path]:
         except OSError as error:
             reason = error.strerror or error
             raise Unavailable(
-                f"the scratch space in {parent} failed: {reason}; nothing was written",
-                "Check the free disk space: a join needs about the size of its spine and its "
-                "result.",
+                f"cannot use scratch space in {parent}: {reason}; nothing was written",
+                "Check the free disk space: a join needs room for both its spine and its result.",
             ) from error
 
 

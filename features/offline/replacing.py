@@ -36,7 +36,7 @@ def check_no_emptied_days(
     rejected: Iterable[pa.ChunkedArray],
     reasons: Mapping[str, int],
 ) -> None:
-    """Raises BadInput if a day would lose all its rows because the new ones were rejected.
+    """Raises BadInput if a day would become empty because its new rows were all rejected.
 
     ``rejected`` are the event times of those rows. A null time could belong to any day.
     """
@@ -72,22 +72,23 @@ def check_no_erased_columns(
         return
     columns = "; ".join(f"{name!r} ({old[name]:,}, read by {readers[name]})" for name in erased)
     undeclared = ", ".join(repr(name) for name in erased if name not in source.columns)
-    declare = f" and {undeclared} to the schema of {source.name}" if undeclared else ""
+    schema_clause = f" and {undeclared} to the schema of {source.name}" if undeclared else ""
     raise BadInput(
         f"replacing would erase values in columns that the new rows lack: {columns}",
-        f"Nothing was changed. Add the columns to the files{declare}, or replace the rows through "
-        "a source that has all columns. To erase the values, leave the added columns empty.",
+        f"Nothing was changed. Add the columns to the files{schema_clause}, or replace the rows "
+        "through a source that has all columns. "
+        "To erase the values, leave the added columns empty.",
     )
 
 
 def erased_value_remarks(
-    table: str, old: Counter[str], new: Counter[str], lacking: Sequence[str]
+    table: str, old: Counter[str], new: Counter[str], missing_columns: Sequence[str]
 ) -> Iterator[str]:
-    """Reports columns that lose all values, or lose some because files lack the column."""
-    for name in (name for name in old - new if name in lacking or not new[name]):
+    """Warns about columns whose values were lost because the replacement rows omit them."""
+    for name in (name for name in old - new if name in missing_columns or not new[name]):
         yield (
-            f"{table} now has fewer values in {name!r}, which new rows lack: {new[name]:,} instead "
-            f"of {old[name]:,} in the replaced range"
+            f"{table} now has fewer values in {name!r} because new rows lack that column: "
+            f"{new[name]:,} instead of {old[name]:,} in the replaced range"
         )
 
 
@@ -138,7 +139,7 @@ def check_no_revived_duplicates(
         raise BadInput(
             f"replacing would activate duplicates on {days}: they have the same "
             f"{', '.join(source.id_columns)} as rows that would be removed ({revived.num_rows:,})",
-            "Nothing was changed. Replace a range that includes those days, with the rows that "
+            "Nothing was changed. Widen the range to include those days, and load the rows that "
             "you want to keep.",
         )
 
@@ -147,9 +148,8 @@ def row_loss_remarks(table: str, old: Counter[int], new: Counter[int]) -> Iterat
     """Warns about days that lost some or all of their rows in a replacement."""
     if emptied := old.keys() - new.keys():
         yield (
-            f"{table} is now empty for {_format_days(emptied)}: the files have no rows in "
-            "place of the "
-            f"{sum(old[day] for day in emptied):,} that were removed"
+            f"{table} is now empty for {_format_days(emptied)}: the files contain no "
+            f"replacements for the removed rows ({sum(old[day] for day in emptied):,})"
         )
     if shrunk := [day for day in new if new[day] < old[day]]:
         before, after = (sum(counts[day] for day in shrunk) for counts in (old, new))
@@ -180,7 +180,7 @@ def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:
         return
     start, stop = pa.array(span, pa.timestamp("us", zone)).to_pylist()
     yield (
-        f"{midnights[0].as_py():%Y-%m-%d} is a day in UTC: in {zone}, it runs from "
+        f"{midnights[0].as_py():%Y-%m-%d} is interpreted as a UTC day. In {zone}, it runs from "
         f"{start:%Y-%m-%d %H:%M} to {stop:%Y-%m-%d %H:%M}. For the local day, use --replace "
         + "/".join(time.isoformat() for time in local.to_pylist())
     )

@@ -37,7 +37,7 @@ def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
     types = {**plan.key_columns, **plan.request_columns}
     if types.setdefault(time_column, "time") != "time":
         raise BadInput(
-            f"{time_column!r} cannot be the time column: the features need it as "
+            f"{time_column!r} cannot be the time column: the features require it to have type "
             f"{types[time_column]}",
             "Choose a different column with --time.",
         )
@@ -106,8 +106,8 @@ def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
         limit = 2.0 ** {16: 11, 32: 24, 64: 53}[values.type.bit_width]
         numbers = values.cast(pa.float64())
         if (row := pc.index(pc.greater_equal(pc.abs(numbers), limit), True).as_py()) >= 0:
-            reason = f"is not an exact integer in a float of {values.type.bit_width} bits"
-            hint = "Read the column as integers from the start, in pandas with dtype='Int64'."
+            reason = f"is too large to be an exact integer in a {values.type.bit_width}-bit float"
+            hint = "Load the column as integers (in pandas, pass dtype='Int64')."
             raise column.bad_value(row, numbers[row].as_py(), reason, hint)
 
 
@@ -130,5 +130,5 @@ def _check_columns(names: list[str], types: dict[str, DType], time_column: str) 
             what = "time column" if name == time_column else "column"
             hint = did_you_mean(name, names, "columns of the spine")
             if name == time_column == EVENT_TIME:
-                hint += " Name the time column with --time."
+                hint += " Specify the time column with --time."
             raise BadInput(f"the spine has no {what} {name!r}", hint)

@@ -33,7 +33,7 @@ class EntitySplit:
     def __post_init__(self) -> None:
         if not (self.columns and 0 <= self.first < self.end <= PARTS):
             raise BadInput(
-                f"parts {self.first} to {self.end} of {PARTS} are not a valid entity split",
+                f"invalid entity split: parts {self.first} to {self.end} of {PARTS}",
                 "Pass the key columns and a range of parts between 0 and 1000.",
             )
 

@@ -76,12 +76,12 @@ def staged_join(
     sources: Mapping[str, EventFiles],
     out: Path,
     run: Runner,
-    bad: BadValues | None = None,
+    bad_values: BadValues | None = None,
 ) -> int:
-    """Joins a spine with the files of its sources and writes ``out``; returns the number of rows.
+    """Runs an out-of-core join, writes the result to ``out`` and returns the row count.
 
-    ``sources`` is by the source's name. Errors and NaN are counted in ``bad``. Raises BadInput
-    for a spine that does not fit the plan.
+    ``sources`` maps source names to data files. Errors and NaNs are counted in ``bad_values``.
+    Raises BadInput if the spine does not match the plan.
     """
     # If tasks exchange files through object storage, only this process can access the spine file
     # and the output path. An in-memory spine is written here to avoid sending it to a task.
@@ -94,15 +94,15 @@ def staged_join(
     (rows,) = run_spine("spine", write_spine, [spine])
     parts = range(len(rows))
     counts = run("exchange spine", partial(split_spine, job), parts)
-    repeated = _find_duplicate_rows(job, sources, run)
+    duplicate_files = _find_duplicate_rows(job, sources, run)
     job = replace(job, plan=_without_ids(job.plan))
-    chunks = list(_event_chunks(job, sources, repeated))
+    chunks = list(_event_chunks(job, sources, duplicate_files))
     chunk_rows = run("exchange events", partial(split_events, job), chunks)
     exchanged = list(zip(chunks, chunk_rows, strict=True))
     ranges = [
         _split_hot_buckets(
             _plan_bucket_tasks(
-                job, index, counts, sources[view.view.source.name], repeated, exchanged
+                job, index, counts, sources[view.view.source.name], duplicate_files, exchanged
             ),
             run,
         )
@@ -110,8 +110,8 @@ def staged_join(
     ]
     view_errors = run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
     request_errors = run("finish part", partial(finish_part, job, ranges), parts)
-    if bad is not None:
-        bad.update(*view_errors, *request_errors)
+    if bad_values is not None:
+        bad_values.update(*view_errors, *request_errors)
 
     def write_output(path: Path) -> int:
         return write_tables(path, (read_partition([job.finished_part(part)], 0) for part in parts))
@@ -158,7 +158,7 @@ def split_events(job: JoinJob, work: EventChunk) -> list[int]:
 
 
 def join_bucket(work: BucketRange) -> BadValues:
-    """Computes a view's features for the rows of one bucket, and splits them by part."""
+    """Computes a view's features for one bucket and partitions the results by spine part."""
     job, view = work.job, work.view
     spines = [read_partition([job.keys_of_part(view, part)], work.bucket) for part in work.parts]
     if work.share is not None:
@@ -171,9 +171,9 @@ def join_bucket(work: BucketRange) -> BadValues:
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
     slices = (results.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
     write_parts(work.result, slices)
-    bad = BadValues()
-    bad.count(view.role, features)
-    return bad
+    bad_values = BadValues()
+    bad_values.count(view.role, features)
+    return bad_values
 
 
 def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
@@ -185,10 +185,12 @@ def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int
         view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW])
         for view, tasks in zip(job.plan.views, ranges, strict=True)
     }
-    bad = BadValues()
-    joined = assemble(job.plan, read_partition([job.spine], part), job.time_column, stored, bad)
+    bad_values = BadValues()
+    joined = assemble(
+        job.plan, read_partition([job.spine], part), job.time_column, stored, bad_values
+    )
     write_parts(job.finished_part(part), [joined])
-    return bad
+    return bad_values
 
 
 def _read_features(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
@@ -227,11 +229,13 @@ def _find_duplicate_rows(
 ) -> dict[str, tuple[str, ...]]:
     """Finds duplicate events. Returns the files listing their row numbers, by source."""
     chunks, buckets = list[IdChunk](), list[IdBucket]()
-    declared = {view.view.source.name: view.view.source for view in job.plan.views}
-    for name, source in declared.items():
+    sources_by_name = {view.view.source.name: view.view.source for view in job.plan.views}
+    for name, source in sources_by_name.items():
         if source.event_id is not None:
-            read = (column for view in job.plan.views_of(name) for column in view.source_columns)
-            columns, paths = source.deciding_columns(read), list[str]()
+            input_columns = (
+                column for view in job.plan.views_of(name) for column in view.source_columns
+            )
+            columns, paths = source.deciding_columns(input_columns), list[str]()
             for files in group_files(sources[name].files, TASK_ROWS):
                 paths.append(f"{job.folder}/ids-{name}-{len(paths)}.arrow")
                 chunks.append(IdChunk(source, columns, files, job.buckets, paths[-1]))
@@ -239,11 +243,14 @@ def _find_duplicate_rows(
                 result = f"{job.folder}/repeated-{name}-{bucket}.arrow"
                 buckets.append(IdBucket(source, tuple(paths), bucket, result))
     run("exchange ids", split_ids, chunks)
-    repeated: dict[str, tuple[str, ...]] = {}
+    duplicate_files: dict[str, tuple[str, ...]] = {}
     for work, count in zip(buckets, run("find repeated ids", find_repeated, buckets), strict=True):
         if count:
-            repeated[work.source.name] = (*repeated.get(work.source.name, ()), work.result)
-    return repeated
+            duplicate_files[work.source.name] = (
+                *duplicate_files.get(work.source.name, ()),
+                work.result,
+            )
+    return duplicate_files
 
 
 def _without_ids(plan: ServicePlan) -> ServicePlan:
@@ -256,7 +263,7 @@ def _without_ids(plan: ServicePlan) -> ServicePlan:
 
 
 def _event_chunks(
-    job: JoinJob, sources: Mapping[str, EventFiles], repeated: Mapping[str, tuple[str, ...]]
+    job: JoinJob, sources: Mapping[str, EventFiles], duplicate_files: Mapping[str, tuple[str, ...]]
 ) -> Iterator[EventChunk]:
     """Yields partitioning tasks for each source not already bucketed by entity key."""
     sides: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
@@ -266,7 +273,7 @@ def _event_chunks(
     for (source, _), views in sides.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
         for chunk, files in enumerate(group_files(sources[source].files, TASK_ROWS)):
-            yield EventChunk(views[0], columns, chunk, files, repeated.get(source, ()))
+            yield EventChunk(views[0], columns, chunk, files, duplicate_files.get(source, ()))
 
 
 def _plan_bucket_tasks(

@@ -42,12 +42,13 @@ TimeBounds = tuple[int | None, int | None]
 
 @dataclass(frozen=True, slots=True)
 class FeatureStatistics:
-    """The statistics of one feature over the sampled rows.
+    """Summary statistics for one feature, computed from a sample.
 
-    ``missing`` counts nulls and ``nan`` counts NaNs. Numbers (and times, as UTC µs) have extremes,
-    mean, ``quantiles`` by fraction and a histogram: ``counts`` between ``edges``, which go from
-    the 1 % to the 99 % quantile. Values beyond them count in the first and last bin. Text and
-    booleans have their most ``frequent`` values, lists and maps the fewest and most ``items``.
+    ``missing`` counts nulls and ``nan`` counts NaNs. Numeric and timestamp (UTC µs) features report
+    the min, max, mean, ``quantiles`` and a histogram (``counts`` and ``edges``). The histogram
+    spans the 1st to the 99th percentile, with outliers counted in the outer bins. String and
+    boolean features report their most ``frequent`` values. For lists and maps, ``items`` is the min
+    and max length.
     """
 
     feature: str
@@ -152,7 +153,7 @@ def sample_events(
     lake: Lake,
     snapshot: int,
     now: int,
-    between: TimeBounds,
+    time_range: TimeBounds,
     rows: int,
     seed: int,
 ) -> pa.Table:
@@ -163,28 +164,33 @@ def sample_events(
     """
     keys, source = view.entity.keys, view.source
     random, sample = np.random.default_rng(seed), None
-    for piece in _read_batches(view, lake, snapshot, between):
-        if image := source.before_image:
-            piece = piece.filter(pc.invert(pc.fill_null(piece.column(image), False)))
-        at, available = piece.column(source.event_time), piece.column(source.available_at)
-        visible = pc.if_else(pc.greater(available, at), available, at)
-        columns = [*(piece.column(k) for k in keys), at, visible]
+    for piece in _read_batches(view, lake, snapshot, time_range):
+        if before_image := source.before_image:
+            piece = piece.filter(pc.invert(pc.fill_null(piece.column(before_image), False)))
+        event_times, available_times = (
+            piece.column(source.event_time),
+            piece.column(source.available_at),
+        )
+        visible_times = pc.if_else(
+            pc.greater(available_times, event_times), available_times, event_times
+        )
+        columns = [*(piece.column(k) for k in keys), event_times, visible_times]
         events = pa.table(columns, [*keys, _AT, _KNOWN_AT]).drop_null()
         events = events.filter(pc.less_equal(events.column(_KNOWN_AT).cast(pa.int64()), now))
-        drawn = events.append_column(_DRAW, pa.array(random.random(events.num_rows)))
-        sample = drawn if sample is None else pa.concat_tables([sample, drawn])
+        candidates = events.append_column(_DRAW, pa.array(random.random(events.num_rows)))
+        sample = candidates if sample is None else pa.concat_tables([sample, candidates])
         if sample.num_rows > rows:
-            draws = sample.column(_DRAW).to_numpy()
-            sample = sample.take(pa.array(np.sort(np.argpartition(draws, rows)[:rows])))
+            priorities = sample.column(_DRAW).to_numpy()
+            sample = sample.take(pa.array(np.sort(np.argpartition(priorities, rows)[:rows])))
     assert sample is not None
     return sample.drop_columns([_DRAW])
 
 
 def _read_batches(
-    view: FeatureView, lake: Lake, snapshot: int, between: TimeBounds
+    view: FeatureView, lake: Lake, snapshot: int, time_range: TimeBounds
 ) -> Iterator[pa.Table]:
     """Reads event keys and timestamps for a time range in batches."""
-    source, (start, end) = view.source, between
+    source, (start, end) = view.source, time_range
     images = [source.before_image] if source.before_image else []
     times = [source.event_time, source.available_at]
     columns = list(dict.fromkeys([*view.entity.keys, *times, *images]))
@@ -211,8 +217,8 @@ def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     return FeatureStatistics(feature, dtype, rows=len(values), missing=missing, **details)
 
 
-def _numeric_statistics(present: pa.ChunkedArray) -> dict[str, Any]:
-    numbers = present.cast(pa.int64()) if pa.types.is_timestamp(present.type) else present
+def _numeric_statistics(non_null: pa.ChunkedArray) -> dict[str, Any]:
+    numbers = non_null.cast(pa.int64()) if pa.types.is_timestamp(non_null.type) else non_null
     exact = numbers.to_numpy()  # converting to float could merge distinct long ids
     array: npt.NDArray[np.float64] = np.asarray(exact, dtype=np.float64)
     is_number = ~np.isnan(array)

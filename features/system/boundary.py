@@ -39,10 +39,10 @@ _FIELDS: dict[type[Exception], tuple[str, ...]] = {
 
 
 class WrappedError(TondoError):
-    """Wraps a library or operating system exception, which is its ``__cause__``.
+    """Wraps a library or operating system exception, available as ``__cause__``.
 
-    It is also an instance of that exception's class, so ``except ValueError`` and ``except
-    FileNotFoundError`` still catch it.
+    The wrapper also subclasses the original exception's class, so ``except ValueError`` and
+    ``except FileNotFoundError`` still work.
     """
 
     def __init__(self, what: str, hint: str = "") -> None:
@@ -77,7 +77,7 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
         what = f"not enough memory: {error}".removesuffix(": ")
         hint = "Process fewer rows at a time, or use a machine with more memory."
     elif isinstance(error, OverflowError) and "date value out of range" in str(error):
-        what = "a time is outside the years 1 to 9999"
+        what = "a timestamp is outside the years 1 to 9999"
         hint = "Check for numeric timestamps in the wrong unit, or durations added to 9999-12-31."
     elif hint := install_hint(error):
         what = str(error).strip().splitlines()[-1]
@@ -132,7 +132,7 @@ def _is_user_code(frame: FrameType) -> bool:
 
 
 def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]:
-    """Decorates a public function so that it, and any iterator it returns, raises TondoErrors.
+    """Decorator that converts exceptions from a function or its iterator to TondoErrors.
 
     Exceptions from user code and signature mismatches propagate unchanged.
     """

@@ -83,11 +83,13 @@ class Breaker:
             self._run_in_background(lambda: self._probe(work, threshold_us))
         raise _as_unavailable(self._last_failure)
 
-    def note(self, failure: BaseException | None, took_us: int, slow_us: int = 0) -> None:
+    def note(self, failure: BaseException | None, elapsed_us: int, slow_us: int = 0) -> None:
         """Records a call's outcome. ``call`` does this automatically."""
         # A caller's missed deadline is not a failure of the server, but the lost time counts.
-        is_missed = isinstance(failure, DeadlinePassed)
-        is_bad = took_us >= (slow_us or self._slow) or (failure is not None and not is_missed)
+        missed_deadline = isinstance(failure, DeadlinePassed)
+        is_bad = elapsed_us >= (slow_us or self._slow) or (
+            failure is not None and not missed_deadline
+        )
         now = self._clock.now()
         with self._lock:
             self._bad_calls = (self._bad_calls << 1 | is_bad) & _HISTORY_MASK
@@ -96,11 +98,11 @@ class Breaker:
                 self._last_success = now
                 self._last_failure = _TOO_SLOW if is_bad else self._last_failure
             else:
-                self._failures_in_a_row += not is_missed
-                self._lost_us += max(min(took_us, now - self._last_success), 0)
+                self._failures_in_a_row += not missed_deadline
+                self._lost_us += max(min(elapsed_us, now - self._last_success), 0)
                 self._last_failure = failure
             if self.is_open:
-                self._good_probes = 0 if is_bad or is_missed else self._good_probes + 1
+                self._good_probes = 0 if is_bad or missed_deadline else self._good_probes + 1
                 if self._good_probes >= self._probes:
                     self.is_open, self._bad_calls = False, 0
             elif self._should_open():

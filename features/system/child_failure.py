@@ -19,7 +19,7 @@ class ChildFailure:
 
     @classmethod
     def of(cls, error: Exception, *, default_what: str, default_hint: str) -> ChildFailure:
-        """Builds a report from an error, using the defaults unless it is a TondoError."""
+        """Builds a report from an exception. Non-Tondo errors get the default message and hint."""
         if isinstance(error, TondoError):
             return cls(error.what, error.hint, is_transient(error))
         return cls(default_what, default_hint, is_transient(error))
@@ -30,5 +30,5 @@ class ChildFailure:
 
     @classmethod
     def decode(cls, report: bytes) -> ChildFailure:
-        """Parses the result of ``encode``."""
+        """Deserializes a failure from JSON."""
         return cls(**orjson.loads(report))

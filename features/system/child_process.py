@@ -27,7 +27,7 @@ def with_tondo_on_path(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 async def end_with_parent(child: Process) -> None:
-    """Waits for a child, which is killed if this process exits first, even by SIGKILL.
+    """Waits for a child process and ensures that it dies with the parent, even on SIGKILL.
 
     A shell waits for EOF on a pipe that only this process holds open.
     """

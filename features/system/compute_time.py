@@ -47,7 +47,7 @@ def _total_time() -> ComputeTime:
 
 @dataclass(frozen=True, slots=True)
 class ComputeMeter:
-    """Measures compute time from its creation, in a process that reserves ``gpus`` GPUs."""
+    """A stopwatch for CPU and GPU time. ``gpus`` is the number of reserved GPUs."""
 
     gpus: float = 0
     _before: ComputeTime = field(default_factory=_total_time)
@@ -62,7 +62,7 @@ class ComputeMeter:
 def with_compute_time(
     work: Callable[Arguments, Result], gpus: float = 0
 ) -> Callable[Arguments, tuple[Result, ComputeTime]]:
-    """Wraps a function to also return its compute time on a worker that reserves ``gpus`` GPUs."""
+    """Wraps a function to also return its compute time, assuming ``gpus`` reserved GPUs."""
 
     @wraps(work)
     def run(*args: Arguments.args, **kwargs: Arguments.kwargs) -> tuple[Result, ComputeTime]:

@@ -8,7 +8,7 @@ import psutil
 
 
 def tree_resident_bytes(root: psutil.Process) -> int:
-    """The resident memory of a process and its descendants; 0 if it has exited."""
+    """Returns the resident memory of a process tree in bytes, or 0 if the root has exited."""
     total = 0
     with suppress(psutil.Error):
         for process in (root, *root.children(recursive=True)):

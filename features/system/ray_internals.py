@@ -46,14 +46,14 @@ class HAProxyObserver(Protocol):
 
 
 def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None) -> None:
-    """Patches Serve to run HAProxy with configs/haproxy.cfg, and to restart it if it dies.
+    """Patches Serve to run HAProxy with configs/haproxy.cfg and restart it on failure.
 
-    Serve's controller calls this when it starts. Serve has settings for some values of HAProxy, but
-    not for rules. It notices only after 30 s that HAProxy has died, and the new one would have no
-    routes at first. It also leaves HAProxy running after ``ray stop``, which blocks the port.
+    The Serve controller calls this at startup. Serve does not support custom HAProxy rules, takes
+    30 s to detect a dead HAProxy, and starts the replacement without routes. It also leaves HAProxy
+    running after ``ray stop``, which blocks the port.
 
-    ``observe`` is called on each node with HAProxy's host and port. Serve's own request metrics
-    have no model, and their datagrams are dropped under load.
+    ``observe`` is called on each node with HAProxy's host and port. It is needed because Serve's
+    own request metrics lack a model label and drop datagrams under load.
     """
     import asyncio
 
@@ -173,10 +173,10 @@ def listen_on_own_address() -> None:
 
 
 def serve_applications() -> Mapping[str, Any]:
-    """Serve's applications by name.
+    """Returns the details of all Serve applications, keyed by name.
 
-    ``serve.status`` omits their routes and replicas. It is also too slow for a loop: it
-    pickles the router's class for every deployment.
+    The public ``serve.status`` omits routes and replicas. It is also too slow for polling, because
+    it pickles the router class for every deployment.
     """
     from ray.serve.context import _get_global_client
 
@@ -278,7 +278,7 @@ class SharedValues:
         _internal_kv()._internal_kv_put(name.encode(), value, namespace=self.namespace)
 
     def remove(self, name: str) -> None:
-        """Removes a value, if there is one."""
+        """Deletes the named value if it exists."""
         _internal_kv()._internal_kv_del(name.encode(), namespace=self.namespace)
 
     def names(self, prefix: str) -> list[str]:
@@ -316,9 +316,9 @@ def disconnect() -> None:
 
 
 def stay_disconnected() -> None:
-    """Prevents an exiting process's threads from reconnecting after Ray's exit hook.
+    """Prevents background threads from reconnecting to Ray while the process exits.
 
-    They would pick the cluster that was started last on this machine, which may be another.
+    Ray would connect to the most recently started local cluster, which may be the wrong one.
     """
     from ray._private import auto_init_hook
 
@@ -374,9 +374,10 @@ def _pinned_client(kind: type, dashboard: str) -> Any:
 
 
 def is_state_client() -> bool:
-    """Whether a client of Ray's state API is being created further up in this call stack.
+    """Checks the call stack to see whether a Ray state API client is being created.
 
-    It takes its address from the same variable as the job client, and does not identify itself.
+    The state client reads the same address variable as the job client, so there is no other way to
+    distinguish the two.
     """
     from ray.util.state.api import StateApiClient
 
@@ -392,5 +393,5 @@ def find_dashboard() -> str:
 
 
 def hidden_namespace(namespace: str) -> str:
-    """Prefixes a namespace to hide its jobs from Ray's dashboard, which has no option for that."""
+    """Adds the internal prefix that hides a namespace's jobs from the Ray dashboard."""
     return f"_ray_internal_{namespace}"

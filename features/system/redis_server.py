@@ -19,11 +19,11 @@ _TLS_HINTS = {
     "mismatch": "Use a host name or address that is in the server's certificate.",
     "CERTIFICATE_VERIFY_FAILED": "Add the server's certificate authority file to the "
     "URL: rediss://HOST:PORT/0?ssl_ca_certs=/PATH/ca.pem",
-    "WRONG_VERSION_NUMBER": "Use redis:// instead of rediss://: this port does not speak TLS.",
+    "WRONG_VERSION_NUMBER": "Use redis:// instead of rediss://: this port does not support TLS.",
     "CERTIFICATE_REQUIRED": "Add a client certificate and its key to the URL: "
     "rediss://HOST:PORT/0?ssl_certfile=/PATH/client.pem&ssl_keyfile=/PATH/client.key",
-    "Connection closed by server": "If this port speaks TLS, use rediss:// instead of redis://.",
-    "Connection reset by peer": "If this port speaks TLS, use rediss:// instead of redis://.",
+    "Connection closed by server": "If this port requires TLS, use rediss:// instead of redis://.",
+    "Connection reset by peer": "If this port requires TLS, use rediss:// instead of redis://.",
 }
 
 

@@ -101,12 +101,12 @@ class Storage:
         with self._translate_errors():
             copy_all(LocalFileSystem(), str(source), self.files, f"{self.root}/{name}")
 
-    def download(self, name: str, copy: Path) -> None:
+    def download(self, name: str, destination: Path) -> None:
         """Downloads an object or folder to a new path. A missing object is not an error."""
         with self._translate_errors(), suppress(FileNotFoundError):
             if self._is_folder(name):
-                copy.mkdir()
-            copy_all(self.files, f"{self.root}/{name}", LocalFileSystem(), str(copy))
+                destination.mkdir()
+            copy_all(self.files, f"{self.root}/{name}", LocalFileSystem(), str(destination))
 
     def _is_folder(self, name: str) -> bool:
         return bool(self.files.get_file_info(f"{self.root}/{name}").type == FileType.Directory)
@@ -117,7 +117,7 @@ class Storage:
             yield
         except OSError as error:
             raise Unavailable(
-                f"the storage at {self.root} failed: {str(error).splitlines()[0]}",
+                f"cannot access storage at {self.root}: {str(error).splitlines()[0]}",
                 "Check the network, the credentials and the address, then try again. Partially "
                 "written data is never read.",
             ) from error
@@ -133,7 +133,7 @@ def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
     except BaseException as error:
         if isinstance(error, ValueError) and out.closed:
             # This is the GCS client's only indication that the server aborted the upload.
-            raise OSError(f"{path} was not stored completely") from error
+            raise OSError(f"incomplete upload to {path}") from error
         # PyArrow cannot abort an upload, and completes it when the stream is garbage collected.
         with suppress(OSError, ArrowException):
             out.close()
@@ -142,7 +142,7 @@ def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
     out.close()
     stored_size = files.get_file_info(path).size
     if stored_size != size:
-        raise OSError(f"{path} has {stored_size or 0} bytes instead of {size}")
+        raise OSError(f"size mismatch for {path}: expected {size} bytes, got {stored_size or 0}")
 
 
 def replace_object(files: FileSystem, path: str, data: bytes) -> None:
@@ -177,7 +177,9 @@ def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: 
             while chunk := content.read(_CHUNK_BYTES):
                 out.write(chunk)
             if out.tell() != file.size:
-                raise OSError(f"{file.path} had {out.tell()} bytes instead of {file.size}")
+                raise OSError(
+                    f"size mismatch for {file.path}: expected {file.size} bytes, got {out.tell()}"
+                )
 
     with ThreadPoolExecutor(_MAX_CONCURRENT_COPIES) as pool:
         copies = (partial(copy_one, file) for file in files if file.is_file)

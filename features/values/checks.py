@@ -39,24 +39,26 @@ def as_name_tuple(value: Sequence[str] | str) -> tuple[str, ...]:
     names = (value,) if isinstance(value, str) else value
     if isinstance(names, (tuple, list)) and all(isinstance(n, str) for n in names):
         return tuple(names)
-    raise DefinitionError(f"{value!r} is neither a name nor a list of names", "Write ('a', 'b').")
+    raise DefinitionError(
+        f"expected a name or a list of names, got {value!r}", "Pass strings, as in ('a', 'b')."
+    )
 
 
-def check_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> None:
-    """Raises DefinitionError unless the value is None or an int of at least ``least`` µs.
+def check_duration(context: str, name: str, value: Any, minimum: int = MILLISECOND) -> None:
+    """Raises DefinitionError unless the value is None or an int of at least ``minimum`` µs.
 
     Anything below a millisecond is probably a number without its unit, as in ``over(7)``.
     """
-    if isinstance(value, Duration) and value < least:
+    if isinstance(value, Duration) and value < minimum:
         raise DefinitionError(
             f"{context}: {name or 'a window'} cannot be {duration(value)}",
-            f"Use at least {duration(least)}, or omit it if it is optional.",
+            f"Use at least {duration(minimum)}, or omit it if it is optional.",
         )
     if value is not None and (
-        type(value) not in (int, Duration, BareNumber) or not least <= value <= CALENDAR
+        type(value) not in (int, Duration, BareNumber) or not minimum <= value <= CALENDAR
     ):
         argument = f"{name}={value!r}" if name else repr(value)
-        examples = "days(7)" if least >= DAY else "hours(3) or days(7)"
+        examples = "days(7)" if minimum >= DAY else "hours(3) or days(7)"
         raise DefinitionError(
             f"{context}: {argument} is not a duration", f"Use a duration such as {examples}."
         )
@@ -84,7 +86,7 @@ def validate_duration(context: str, name: str, value: Any, least: int = MILLISEC
         return value  # so that it passes again when the definition is copied
     argument = f"{name}={value}" if name else str(value)
     raise DefinitionError(
-        f"{context}: {argument} has no unit, and as microseconds it is only {duration(value)}",
+        f"{context}: {argument} has no unit and would be read as microseconds ({duration(value)})",
         duration_hint(value),
     )
 
@@ -98,7 +100,7 @@ def check_pandas_timedelta(value: Any) -> None:
         call = _format_as_call(length * 1_000)
         raise DefinitionError(
             f"{value!r} looks like pd.Timedelta({call}), which pandas reads as nanoseconds",
-            f"Write {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
+            f"Use {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
             "shorter duration is intended.",
         )
 
@@ -114,12 +116,15 @@ def duration_hint(number: int, *, as_text: bool = False) -> str:
     if suggestions:
         return f"Write {', or '.join(suggestions)}."
     if as_text:
-        return f"Write {number}s or {number}ms, or use min, h or d."
-    return f"Write seconds({number}), or use milliseconds(), minutes(), hours() or days()."
+        return f"Add a unit (ms, s, min, h or d), as in {number}s."
+    return f"Add a unit with seconds({number}), milliseconds(), minutes(), hours() or days()."
 
 
 def is_round_in_another_unit(length: int) -> bool:
-    """Whether a number is implausible as µs, but is whole hours or days as ms or seconds."""
+    """Detects a duration that was probably specified in milliseconds or seconds instead of µs.
+
+    Such a number is irregular in µs, but equals whole hours or days in the other unit.
+    """
     step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
     return length % step != 0 and any(_is_round_duration(length * n) for n in (MILLISECOND, SECOND))
 
@@ -158,7 +163,7 @@ def check_type(context: str, name: str, value: Any, kind: Any) -> None:
     """Raises DefinitionError unless ``value`` is an instance of ``kind``."""
     if not isinstance(value, kind):
         raise DefinitionError(
-            f"{context}: {name}={value!r} is a {type(value).__name__}",
+            f"{context}: {name}={value!r} has invalid type {type(value).__name__}",
             f"Use a {' or '.join(k.__name__ for k in getattr(kind, '__args__', (kind,)))}.",
         )
 

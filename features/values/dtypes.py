@@ -43,13 +43,13 @@ def dtype_of(python_type: Any) -> DType:
     except (KeyError, TypeError):
         name = getattr(python_type, "__name__", repr(python_type))
         raise DefinitionError(
-            f"the feature language has no type {name}",
+            f"unsupported feature type {name}",
             "Use str, int, float, bool or datetime, or a list of one of them, such as list[float].",
         ) from None
 
 
 def _is_dtype_name(name: str) -> bool:
-    """Whether this is the name of a logical type."""
+    """Checks whether ``name`` is a valid logical type name."""
     if name.startswith(("list<", "map<str,")) and name.endswith(">"):
         return _is_dtype_name(element_of(name))
     return name in SCALARS
@@ -74,7 +74,7 @@ def to_arrow(dtype: DType) -> pa.DataType:
 
 
 def from_arrow(arrow: pa.DataType) -> DType:
-    """The logical type of an Arrow type.
+    """Converts an Arrow type to a logical type.
 
     Raises BadInput for a timestamp without a time zone and for unsupported types.
     """
@@ -87,13 +87,13 @@ def from_arrow(arrow: pa.DataType) -> DType:
         return f"list<{from_arrow(arrow.value_type)}>"
     if pa.types.is_map(arrow):
         return f"map<str,{from_arrow(arrow.item_type)}>"
-    raise BadInput(f"the feature language has no type for Arrow's {arrow}", "Cast the column.")
+    raise BadInput(f"unsupported Arrow type {arrow}", "Cast the column to a supported type.")
 
 
 def _timestamp_dtype(arrow: pa.TimestampType) -> DType:
     if arrow.tz is None:
         raise BadInput(
-            "a timestamp without a time zone is not accepted",
+            "timestamps must include a time zone",
             "Convert the column to a timezone-aware UTC timestamp.",
         )
     return "time"
@@ -110,14 +110,15 @@ def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
         return array
     if from_arrow(array.type) != dtype:
         raise BadInput(
-            f"{array.type} is not {dtype}", "Cast the column; values are never cast silently."
+            f"expected type {dtype}, got {array.type}",
+            "Cast the column; values are never cast silently.",
         )
     if dtype == "time" and array.type.unit == "ns":
         array = _floor_to_micros(array)
     try:
         return array.cast(to_arrow(dtype))
     except pa.ArrowInvalid as error:
-        raise BadInput(f"values do not fit {dtype}: {error}", "Cast the column.") from None
+        raise BadInput(f"cannot convert values to {dtype}: {error}", "Cast the column.") from None
 
 
 def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Immutable mappings, and equality by value, for definitions."""
+"""Immutable mappings and structural equality for definitions."""
 
 from __future__ import annotations
 

@@ -43,19 +43,19 @@ def validate_name(kind: str, name: Any) -> str:
 
 
 def validate_table_name(name: Any) -> str:
-    """Returns the name if it is valid for a lake table; else raises DefinitionError."""
+    """Validates and returns a lake table name. Raises DefinitionError if it is invalid."""
     if isinstance(name, str) and is_lake_table(name):
         return name
     raise DefinitionError(f"{name!r} is not a valid table name", "Use a name like lake.landings.")
 
 
 def is_lake_table(name: str) -> bool:
-    """Whether the name is a valid lake table name. An external table's address never is."""
+    """Checks for a valid lake table name, as opposed to an external table's address."""
     return _TABLE.fullmatch(name) is not None
 
 
 def validate_column_name(context: str, name: Any) -> str:
-    """Returns the name if it is valid for a column; else raises DefinitionError.
+    """Validates and returns a column name. Raises DefinitionError if it is invalid.
 
     Names that start with two underscores are reserved for the platform's hidden columns.
     """

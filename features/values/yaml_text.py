@@ -41,7 +41,7 @@ def as_written(data: Any) -> Any:
 
 
 def as_json(data: Any) -> Any:
-    """Parses unquoted booleans and numbers, but leaves times as strings, for an untyped field."""
+    """Converts an untyped field's unquoted scalars to JSON values. Timestamps remain strings."""
     return as_written(parse_unquoted(data, lambda value: not isinstance(value.meaning, datetime)))
 
 
@@ -133,7 +133,7 @@ class Loader(yaml.SafeLoader):
                 other = seen.setdefault(self._key(key), value)
                 if key.value != "<<" and not _nodes_equal(other, value):
                     line = other.start_mark.line + 1
-                    raise _error(f"the key {key.value!r} is already set in line {line}", key)
+                    raise _error(f"duplicate key {key.value!r} (first set on line {line})", key)
             children = [value for _, value in node.value]
         for child in children:
             self._check_keys(child, parents | {id(node)})

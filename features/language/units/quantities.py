@@ -41,10 +41,13 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """The size of a number's unit in µs, before (``base``) and after (``unit``) constant factors.
+    """The time unit of a numeric value, tracked through constant factors.
 
-    ``column`` is set if the unit was inferred from that column's name. ``is_epoch`` is true for a
-    number that counts from 1970.
+    Attributes:
+        unit: The unit's size in µs after constant factors are applied.
+        base: The unit's original size in µs.
+        column: The column whose name implied the unit, if any.
+        is_epoch: Whether the value is a Unix timestamp.
     """
 
     unit: float

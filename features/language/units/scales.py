@@ -24,8 +24,8 @@ _PRODUCTS = ("mul", "div", "floordiv")
 _SAME_UNIT = ("abs", "neg", "floor", "ceil", "first", "last", "min", "max", "mean", "sum", "stddev")
 _MAX_PLAUSIBLE_S = 3_660 * 86_400
 _UNKNOWN_UNIT_HINTS = {
-    Scale(1): "* 1_000_000 after it if it is in seconds",
-    Scale(SECOND, base=SECOND): "its unit after it, as in * days(1)",
+    Scale(1): "* 1_000_000 after the value if it is in seconds",
+    Scale(SECOND, base=SECOND): "a unit after the value, as in * days(1)",
 }
 """Hints for units that Tondo chooses implicitly, which a plain column may not match."""
 _TIME = Scale(math.nan)
@@ -43,7 +43,7 @@ class ScaleCheck:
         self.warnings: list[str] = []
 
     def check(self, feature: Aggregation | Expr) -> Scale | None:
-        """Collects the warnings about a feature; returns its scale, if that is known."""
+        """Collects a feature's unit warnings and returns its scale, or None if unknown."""
         if isinstance(feature, Expr):
             return self._visit(feature)
         scales = [self._visit(expr) for expr in feature.expressions()]
@@ -57,9 +57,8 @@ class ScaleCheck:
         is_spelled_out = unit >= MILLISECOND and unit_name(unit) in name.lower()
         if is_spelled_out and _units_differ(unit, scale.unit):
             self.warnings.append(
-                f"is in {_describe_scale(scale)}, despite its name. Divide the difference "
-                "of times by "
-                f"{unit_call(unit)}."
+                f"is in {_describe_scale(scale)}, despite its name. "
+                f"Divide the time difference by {unit_call(unit)}."
             )
 
     def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
@@ -92,9 +91,9 @@ class ScaleCheck:
         if target == "time":
             if scale and unit_name(scale.unit) not in ("", "microseconds"):
                 self.warnings.append(
-                    f"casts {_describe_scale(scale)} to a time, but the cast counts "
+                    f"casts {_describe_scale(scale)} to a time, but the cast expects "
                     "microseconds since "
-                    f"1970. Write {_format_factor(scale.unit).replace('/', '//')} before it."
+                    f"1970. Add {_format_factor(scale.unit).replace('/', '//')} before the cast."
                 )
             return _TIME
         if target not in ("int", "float"):
@@ -118,8 +117,7 @@ class ScaleCheck:
             if scale.column and _units_differ(scale.unit, unit):
                 self.warnings.append(
                     f"uses {_describe_scale(scale)} as a number of {unit_name(unit)}. "
-                    "Multiply it by "
-                    "the duration of its own unit."
+                    "Multiply the value by a duration that matches its unit."
                 )
         number = abs(constant_value(factor) or 1)
         if number == 1:  # not a constant, or the `* 1` that confirms a unit
@@ -163,7 +161,7 @@ class ScaleCheck:
     def _combine(
         self, op: str, args: Sequence[Expr], scales: Sequence[Scale | None]
     ) -> Scale | None:
-        """Checks values that must share a unit; returns the scale of the result."""
+        """Checks that the operands share a unit and returns the result's scale."""
         if any(scale is _TIME for scale in scales):
             return Scale(SECOND, base=SECOND) if op == "sub" else _TIME
         known_scales = [scale for scale in scales if scale is not None]
@@ -186,10 +184,8 @@ class ScaleCheck:
         if _units_differ(first.unit, second.unit):
             self.warnings.append(
                 f"combines {_describe_scale(first)} with {_describe_scale(second)}. "
-                "Convert the latter, in "
-                f"parentheses, with {_format_factor(second.unit / first.unit)}, or write "
-                "* 1 if it is "
-                "right."
+                f"Convert the second value with {_format_factor(second.unit / first.unit)} "
+                "(in parentheses), or add * 1 to confirm that the units are correct."
             )
 
     def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
@@ -201,7 +197,7 @@ class ScaleCheck:
             )
         elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
-                f"combines {_describe_scale(scale)} with {name!r}, whose unit is not known. Write "
+                f"combines {_describe_scale(scale)} with {name!r}, whose unit is unknown. Add "
                 f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe_scale(scale)}."
             )
 
@@ -264,7 +260,7 @@ def _scale_of_name(column: str) -> Scale | None:
 
 
 def _units_differ(unit: float, other: float) -> bool:
-    """Whether these are two different named units. A mere multiple of a unit does not count."""
+    """Checks whether two units are different named units, such as hours and days."""
     return len({unit_name(unit), unit_name(other)} - {""}) == 2
 
 

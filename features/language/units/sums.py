@@ -35,7 +35,8 @@ def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
     units, powers = {q.unit for q in lengths}, {q.power for q in lengths}
     if any(unit >= SECOND for unit in units) and any(is_rate_constant(t.expr) for t in terms):
         raise DefinitionError(
-            "a constant is a number divided by a duration, or a product of durations", RATE_HINT
+            "a constant cannot be a number divided by a duration or a product of durations",
+            RATE_HINT,
         )
     if any(length.needs_unit for length in lengths):
         has_plain_number = not kinds <= {Kind.LENGTH, Kind.POWER}
@@ -81,14 +82,14 @@ def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
         return True
     # A name alone does not justify converting a value: sales_us may mean US sales.
     findings.warn(
-        "combines seconds with a value that seems to be in microseconds. If so, its values are "
+        "combines seconds with a value that seems to be in microseconds. If so, the results are "
         "wrong: divide that value by 1e6."
     )
     return False
 
 
 def add_to_time(call: Call, a: Term, b: Term) -> Term:
-    """Converts a sum or difference involving a time. The result is seconds or a shifted time."""
+    """Converts units in timestamp arithmetic. The result is seconds or a shifted timestamp."""
     time, other = (a, b) if a.kind is Kind.TIME else (b, a)
     unchanged = with_args(call, [a, b])
     if call.op == "sub" and (other.kind is Kind.TIME or time is b):
@@ -102,7 +103,7 @@ def add_to_time(call: Call, a: Term, b: Term) -> Term:
     length = other.expr.value if isinstance(other.expr, DurationLit) else None
     if isinstance(length, int | float) and abs(length * other.quantity.unit) > CALENDAR:
         raise DefinitionError(
-            "a time is moved beyond the years 1 to 9999",
+            "the shifted timestamp would be outside the years 1 to 9999",
             "Use a shorter duration. days() takes a number of days, as in days(7).",
         )
     shifted_time = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))

@@ -1,4 +1,4 @@
-"""The lake as Apache Iceberg tables. No other part of ``features`` uses Iceberg."""
+"""The Apache Iceberg implementation of the lake."""
 
 from tondo.features.offline.iceberg.lake import IcebergLake, LakeFile, StagedFiles, copy_lake
 from tondo.features.offline.iceberg.tables import iceberg_bucket

@@ -1,7 +1,7 @@
-"""Replaces paths in Avro files; every other byte of a record stays the same.
+"""Rewrites paths in Avro files, leaving all other record bytes unchanged.
 
-Manifests are edited, not parsed and written again: PyIceberg's writer would drop fields that it
-does not know, and other engines write some.
+Manifests are patched directly because PyIceberg's writer would drop unknown fields added by other
+engines.
 """
 
 from __future__ import annotations

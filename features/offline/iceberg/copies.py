@@ -20,7 +20,7 @@ FOLDER = "_published"
 
 
 class ManifestCopies:
-    """The manifest copies for the lake table at ``location``."""
+    """Manages the published copies of a lake table's manifests."""
 
     def __init__(self, io: FileIO, location: str) -> None:
         lake, namespace, table = location.rsplit("/", 2)
@@ -67,9 +67,9 @@ class ManifestCopies:
         return {location for location in files_below(self.location) if location.endswith(".avro")}
 
     def remove(self, files: Iterable[str], needed: Iterable[str]) -> None:
-        """Removes the copies whose original is not in ``needed``.
+        """Deletes manifest copies whose original is not in ``needed``, including orphans.
 
-        List ``files`` before computing ``needed``, so that none belongs to a newer snapshot. This
-        also removes orphaned copies left by a killed process.
+        Callers must list ``files`` before computing ``needed``, so that copies for a concurrently
+        committed snapshot are not deleted.
         """
         remove(set(files) - {self._copy_location(location) for location in needed})

@@ -1,4 +1,4 @@
-"""Finds the damaged file behind a failed scan, because Arrow's errors do not name it."""
+"""Identifies the corrupt file after a failed scan, since Arrow's errors omit the path."""
 
 from __future__ import annotations
 

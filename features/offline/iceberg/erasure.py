@@ -1,11 +1,11 @@
-"""Removes rows from a table's whole history: rewrites data files, manifests and metadata.
+"""Erases rows from a table's entire history by rewriting data files, manifests and metadata.
 
-Iceberg deletes rows only from the current snapshot. Older snapshots still have them, and so do the
-column bounds in their manifests. Here each snapshot keeps its id and gets files without the rows.
+An ordinary Iceberg delete affects only the current snapshot, so the values remain in older
+snapshots and in manifest column bounds. Erasure rewrites every snapshot, preserving its id.
 
-The new files are written first. Then the catalog's row moves from the old metadata to the new by
-compare-and-set. Then every file that the new metadata does not reference is removed. A crash before
-the move leaves the old table, one after it the new; the next erasure removes leftover files.
+New files are written first, the catalog is then updated by compare-and-set, and finally all
+unreferenced files are deleted. A crash leaves either the old or the new table intact, and the next
+erasure deletes any leftover files.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ DataFileReader: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
 class Erasure:
     """Erases rows from one table. The caller must hold the table's exclusive lock."""
 
-    def __init__(self, heads: MetadataStore, name: str, report: OnStep) -> None:
-        self._heads = heads
-        self._table = heads.load(name)
+    def __init__(self, metadata_store: MetadataStore, name: str, report: OnStep) -> None:
+        self._heads = metadata_store
+        self._table = metadata_store.load(name)
         self._report = report
         self._id = uuid.uuid4()
         self._numbers = itertools.count()
@@ -59,7 +59,7 @@ class Erasure:
         self._manifests: dict[str, ManifestFile | None] = {}
 
     def run(self, columns: Sequence[str], matches: Matcher, read: DataFileReader) -> EraseResult:
-        """Removes the rows; raises Conflict if another process commits meanwhile."""
+        """Erases the matching rows. Raises Conflict if another process commits concurrently."""
         self._report("look")
         files = {entry.data_file.file_path: entry.data_file for entry in self._entries()}
         masks = {
@@ -112,10 +112,10 @@ class Erasure:
         return f"{self._table.location()}/metadata/{name}"
 
     def _rewrite_snapshot(self, snapshot: Snapshot) -> Snapshot:
-        old = snapshot.manifests(self._table.io)
-        renewed = (self._rewrite_manifest(manifest) for manifest in old)
-        new = [manifest for manifest in renewed if manifest is not None]
-        if [m.manifest_path for m in new] == [m.manifest_path for m in old]:
+        old_manifests = snapshot.manifests(self._table.io)
+        rewritten_manifests = (self._rewrite_manifest(manifest) for manifest in old_manifests)
+        new_manifests = [manifest for manifest in rewritten_manifests if manifest is not None]
+        if [m.manifest_path for m in new_manifests] == [m.manifest_path for m in old_manifests]:
             return snapshot
         location = self._metadata_location(f"snap-{snapshot.snapshot_id}-0-{self._id}.avro")
         with write_manifest_list(
@@ -126,9 +126,12 @@ class Erasure:
             sequence_number=snapshot.sequence_number,
             avro_compression="gzip",
         ) as writer:
-            writer.add_manifests(new)
+            writer.add_manifests(new_manifests)
         return snapshot.model_copy(
-            update={"manifest_list": location, "summary": self._recount_summary(snapshot, new)}
+            update={
+                "manifest_list": location,
+                "summary": self._recount_summary(snapshot, new_manifests),
+            }
         )
 
     def _rewrite_manifest(self, manifest: ManifestFile) -> ManifestFile | None:
@@ -199,17 +202,17 @@ class Erasure:
 
 
 def _remove_orphan_files(table: Table) -> list[int]:
-    """Removes a table's files that its metadata does not reference; returns their sizes."""
+    """Deletes a table's unreferenced files and returns their sizes."""
     copies = ManifestCopies(table.io, table.location())
-    copied, needed = copies.files(), ReferencedFiles(table.io)(table)
-    copies.remove(copied, needed)
-    unneeded = {
+    copied, referenced_files = copies.files(), ReferencedFiles(table.io)(table)
+    copies.remove(copied, referenced_files)
+    orphans = {
         location: file.size
         for location, file in files_below(table.location()).items()
-        if location not in needed
+        if location not in referenced_files
     }
-    remove(unneeded)
-    return list(unneeded.values())
+    remove(orphans)
+    return list(orphans.values())
 
 
 def _counts(kind: str, files: Sequence[DataFile]) -> dict[str, str]:

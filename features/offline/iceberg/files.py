@@ -58,7 +58,7 @@ def files_written_by(folder: str, write_id: object) -> Iterator[str]:
 
 
 class ReferencedFiles:
-    """Finds the files that metadata references; reads each manifest only once."""
+    """Collects the files referenced by table metadata, reading each manifest only once."""
 
     def __init__(self, io: FileIO) -> None:
         self._io = io
@@ -114,7 +114,7 @@ def translate_storage_errors(what: str) -> Iterator[None]:
             raise
         if "full" in str(cause):
             raise _disk_full_error(what) from error
-        raise Unavailable(f"the lake's catalog failed: {cause}", "Try again.") from error
+        raise Unavailable(f"lake catalog operation failed: {cause}", "Try again.") from error
 
 
 def _disk_full_error(what: str) -> Unavailable:

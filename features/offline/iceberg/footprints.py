@@ -20,7 +20,7 @@ _SNAPSHOTS_PREFIX = b'"snapshots":['
 
 
 def read_footprint(content: bytes, version: str, previous: Footprint) -> Footprint:
-    """Parses a metadata file's footprint, resuming from ``previous``, which may be empty."""
+    """Reads a table's usage from a metadata file, resuming from the ``previous`` footprint."""
     start = content.find(_SNAPSHOTS_PREFIX) + len(_SNAPSHOTS_PREFIX)
     length, checksum = previous.cursor or (0, 0)
     if length and zlib.crc32(memoryview(content)[start : start + length]) == checksum:

@@ -79,10 +79,12 @@ class MetadataStore:
         new: TableMetadata,
         before_commit: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Replaces a table's metadata, retaining recent metadata files for their readers."""
-        stamp = table.metadata.last_updated_ms
-        last = MetadataLogEntry(metadata_file=table.metadata_location, timestamp_ms=stamp)
-        log = [*new.metadata_log, last]
+        """Commits new table metadata, retaining recent versions for concurrent readers."""
+        updated_ms = table.metadata.last_updated_ms
+        previous_entry = MetadataLogEntry(
+            metadata_file=table.metadata_location, timestamp_ms=updated_ms
+        )
+        log = [*new.metadata_log, previous_entry]
         self.replace(
             table,
             new.model_copy(update={"metadata_log": log[-MAX_PREVIOUS_VERSIONS:]}),
@@ -102,8 +104,8 @@ class MetadataStore:
         version = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
         location = f"{table.location()}/metadata/{version:05d}-{uuid.uuid4()}.metadata.json"
         now = max(table.metadata.last_updated_ms, time.time_ns() // 1_000_000)
-        stamped = new.model_copy(update={"last_updated_ms": now})
-        stored = StoredMetadata.of(stamped, self.stored(table).lists)
+        updated_metadata = new.model_copy(update={"last_updated_ms": now})
+        stored = StoredMetadata.of(updated_metadata, self.stored(table).lists)
         with self._io.new_output(location).create(overwrite=True) as file:
             for part in stored.content():
                 file.write(part)
@@ -165,7 +167,7 @@ class MetadataTransaction(Transaction):  # type: ignore[misc]
 
     @property
     def table_metadata(self) -> TableMetadata:
-        """The metadata with all updates so far, without older snapshots."""
+        """The table metadata with pending updates applied, excluding older snapshots."""
         return self._changed
 
     def result(self) -> TableMetadata:

@@ -1,9 +1,10 @@
 """A lake of Apache Iceberg tables, on disk or in object storage.
 
-The catalog is in SQLite or PostgreSQL, and each table in a folder of its own. Iceberg records
-absolute paths, so a lake that was moved or copied gets new ones when it is opened. Appends from
-several processes are safe: each commits by compare-and-set, and retries. The intended use is one
-committer per table, because every lost race costs a commit.
+The catalog is stored in SQLite or PostgreSQL, and each table has its own folder. Iceberg records
+absolute paths, so the paths of a moved or copied lake are rewritten when it is opened.
+
+Concurrent appends are safe because commits use compare-and-set with retries. One writer per table
+is still recommended, since each conflict repeats the commit.
 """
 
 from __future__ import annotations
@@ -124,17 +125,17 @@ class StagedFiles:
 
 
 class IcebergLake:
-    """Iceberg tables that several processes can open at once.
+    """A lake backed by Iceberg tables, safe for use by multiple processes.
 
     ``root`` is a folder, or the locations of the tables and catalog. If the lake was moved or
-    copied, ``moved`` is called with its previous location.
+    copied, ``on_moved`` is called with its previous location.
     """
 
     def __init__(
         self,
         root: str | Path | LakeLocation,
         clock: Clock | None = None,
-        moved: Callable[[str], None] = lambda former: None,
+        on_moved: Callable[[str], None] = lambda old_location: None,
     ) -> None:
         self.place = LakeLocation.of(root)
         self._clock = clock or SystemClock()
@@ -146,7 +147,7 @@ class IcebergLake:
             self._locks: TableLocks = (
                 DatabaseLocks(database) if database else FileLocks(self.place.folder / "locks")
             )
-            relocate(self.place, self._catalog.engine, self._locks, moved)
+            relocate(self.place, self._catalog.engine, self._locks, on_moved)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return IcebergLake, (self.place, self._clock)
@@ -175,7 +176,7 @@ class IcebergLake:
                 pass
 
     def _add_missing_columns(self, table: TableSpec) -> bool:
-        """Tries to add missing columns; returns False if there are none."""
+        """Adds missing columns to a table. Returns False if no columns were missing."""
         current = self._table(table.name)
         fields = spec_of(table.name, current).lacking(as_stored(table))
         if len(fields):
@@ -243,7 +244,7 @@ class IcebergLake:
 
     @contextmanager
     def keeping_files(self) -> Iterator[None]:
-        """Prevents the removal of any table's files, so that they can be copied."""
+        """Blocks file deletion in all tables while the context is open, so files can be copied."""
         with ExitStack() as locks:
             for name in self.tables():
                 locks.enter_context(self._locks.rewriting(name, patient=True))
@@ -330,7 +331,7 @@ class IcebergLake:
         staged: Sequence[StagedFiles],
         digest: str,
         summary: Mapping[str, str],
-        instead_of: Sequence[DataFile],
+        replaced_files: Sequence[DataFile],
     ) -> int:
         table = self._table(name)
         self._check_digest_is_new(table, digest)
@@ -338,8 +339,12 @@ class IcebergLake:
         properties = next_summary(previous_summary, summary, digest, self._clock.now())
         transaction = MetadataTransaction(table)
         update = transaction.update_snapshot(snapshot_properties=properties)
-        with FileSwap(transaction, properties) if instead_of else update.merge_append() as snapshot:
-            for file in instead_of:
+        with (
+            FileSwap(transaction, properties)
+            if replaced_files
+            else update.merge_append() as snapshot
+        ):
+            for file in replaced_files:
                 snapshot.delete_data_file(file)
             for file in itertools.chain.from_iterable(group.files for group in staged):
                 snapshot.append_data_file(file)
@@ -355,7 +360,7 @@ class IcebergLake:
             check_digest_is_new(".".join(table.name()), self._heads.stored(table).digests, digest)
 
     def discard(self, name: str, staged: Sequence[StagedFiles]) -> None:
-        """Removes staged files, unless they turn out to be committed."""
+        """Deletes staged files that were not committed."""
         committed = {file.data.file_path for file in self.files(name)}
         if not any(file.file_path in committed for group in staged for file in group.files):
             _remove_staged_files(self._table(name), [group.write_id for group in staged])
@@ -396,14 +401,14 @@ class IcebergLake:
     def ranges(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, int, int]]:
-        """Returns each data file with its min and max of an integer or time (UTC µs) column."""
+        """Returns per-file min and max values for an integer or timestamp (UTC µs) column."""
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_range(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 
     def bounds(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, bytes | None, bytes | None]]:
-        """Returns each data file with a string column's UTF-8 bounds, or None if unknown."""
+        """Returns per-file UTF-8 bounds for a string column. Unknown bounds are None."""
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 

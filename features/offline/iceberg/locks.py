@@ -58,8 +58,11 @@ class TableLocks(ABC):
 
     @contextmanager
     def rewriting(self, name: str, *, patient: bool = False) -> Iterator[None]:
-        """Takes the rewrite lock. Raises Conflict if it is held, or waits with ``patient``."""
-        conflict = "" if patient else f"another process is rewriting files of {name}"
+        """Acquires a table's rewrite lock.
+
+        If another process holds the lock, raises Conflict, or blocks if ``patient`` is true.
+        """
+        conflict = "" if patient else f"another process is rewriting files in table {name}"
         with (
             self.writing(name),
             self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict),
@@ -68,7 +71,7 @@ class TableLocks(ABC):
 
     @contextmanager
     def reading(self, name: str, snapshot: int) -> Iterator[None]:
-        """Keeps a snapshot of a table from expiring."""
+        """Pins a table snapshot so that it cannot expire while it is being read."""
         with ExitStack() as stack:
             with self._acquire(f"{name}@letting-go", exclusive=False):
                 stack.enter_context(self._acquire(f"{name}@{snapshot}", exclusive=False))
@@ -140,14 +143,14 @@ class DatabaseLocks(TableLocks):
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
-        numbers = {_lock_id(name): name for name in names}
+        lock_ids = {_lock_id(name): name for name in names}
         query = text(
             "SELECT number FROM unnest(CAST(:numbers AS bigint[])) AS number WHERE CASE"
             " WHEN pg_try_advisory_lock(number) THEN pg_advisory_unlock(number) ELSE false END"
         )
         with self._transaction() as connection:
-            free = connection.execute(query, {"numbers": list(numbers)}).scalars()
-            return {numbers[number] for number in free}
+            free = connection.execute(query, {"numbers": list(lock_ids)}).scalars()
+            return {lock_ids[lock_id] for lock_id in free}
 
     @contextmanager
     def _transaction(self) -> Iterator[Connection]:
@@ -165,4 +168,4 @@ def _lock_id(name: str) -> int:
 
 
 def _conflict(what: str) -> Conflict:
-    return Conflict(what, "Try again when it has finished.")
+    return Conflict(what, "Try again when that operation has finished.")

@@ -34,7 +34,10 @@ _GROWING_LISTS = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
 
 @dataclass(frozen=True, slots=True)
 class SerializedList:
-    """A list with its cached JSON (without brackets) and its snapshots' digests."""
+    """A metadata list, cached together with its serialized JSON and its snapshots' digests.
+
+    The JSON excludes the enclosing brackets.
+    """
 
     items: list[Any]
     text: bytes = b""
@@ -81,7 +84,7 @@ class StoredMetadata:
 
     @classmethod
     def of(cls, metadata: TableMetadata, earlier: SerializedLists) -> StoredMetadata:
-        """Prepares new metadata for writing, reusing the ``earlier`` lists."""
+        """Wraps metadata for writing, reusing the previously serialized lists in ``earlier``."""
         return cls(metadata, dict(_extend_lists(metadata, earlier)))
 
     def content(self) -> Iterator[bytes]:

@@ -62,8 +62,8 @@ class Publisher:
     published table names.
     """
 
-    def __init__(self, heads: MetadataStore, catalog: str, prefix: str) -> None:
-        self._heads = heads
+    def __init__(self, metadata_store: MetadataStore, catalog: str, prefix: str) -> None:
+        self._heads = metadata_store
         self._catalog = catalog
         self._prefix = prefix
         self._published: dict[str, str] = {}
@@ -84,7 +84,7 @@ class Publisher:
         if not changed:
             return []
         try:
-            with _translate_errors(f"the catalog {self._catalog} is not responding"):
+            with _translate_errors(f"catalog {self._catalog} is not responding"):
                 catalog = open_named_catalog(self._catalog)
         except FeatureError as error:
             self.problems |= dict.fromkeys(changed, error)
@@ -109,7 +109,7 @@ class Publisher:
 
     def _publish(self, name: str, catalog: Catalog) -> bool:
         public_name = self.name(name)
-        with _translate_errors(f"the catalog {self._catalog} did not accept {public_name}"):
+        with _translate_errors(f"cannot publish {public_name} to catalog {self._catalog}"):
             # Another process publishes it too, or has removed a file meanwhile.
             with suppress(CommitFailedException, FileNotFoundError):
                 return publish(self._heads.load(name), catalog, public_name)
@@ -129,9 +129,9 @@ def _translate_errors(what: str) -> Iterator[None]:
 
 
 def publish(table: Table, catalog: Catalog, name: str) -> bool:
-    """Syncs a lake table to a catalog, and returns whether anything changed.
+    """Syncs a lake table to a catalog and returns whether anything changed.
 
-    Raises Conflict if the catalog has a table of this name that is not the lake's.
+    Raises Conflict if the name is taken by an unrelated table.
     """
     copies = ManifestCopies(table.io, table.location())
     new = _public_metadata(table.metadata, copies)
@@ -147,7 +147,7 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
         return True
     if published.metadata.table_uuid != new.table_uuid:
         what = f"the catalog already has another table named {name}"
-        raise Conflict(what, "Drop or rename it there, or set another lake.catalog_prefix.")
+        raise Conflict(what, "Drop or rename that table, or change lake.catalog_prefix.")
     changes = tuple(updates(published.metadata, new))
     if changes:
         lists = {snapshot.manifest_list for snapshot in published.snapshots()}
@@ -271,7 +271,10 @@ def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableU
 
 
 def _comparison_key(snapshot: Snapshot) -> tuple[str, Operation | None]:
-    """Returns the fields to compare. Older Tondo versions used another compaction operation."""
+    """Returns a snapshot's manifest list and operation, for change detection.
+
+    The operation is included because older Tondo versions labeled compactions differently.
+    """
     return snapshot.manifest_list, snapshot.summary.operation if snapshot.summary else None
 
 

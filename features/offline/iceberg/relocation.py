@@ -1,9 +1,9 @@
 """Updates the recorded paths of a lake that was moved or copied.
 
-Iceberg records absolute paths in manifests, manifest lists, table metadata and the catalog. They
-are updated in this order: each file atomically, and at the end the catalog in one transaction.
-After a crash the next process that opens the lake does it again; updated files stay as they are.
-Nothing is read or written at the former location.
+Iceberg records absolute paths in manifests, manifest lists, table metadata and the catalog, which
+are updated in that order. Each file is replaced atomically, and the catalog is updated in one
+transaction. After a crash, the next process to open the lake resumes the relocation. The old
+location is never read or written.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ def relocate(
     if not previous_locations_in(lake_location, _metadata_locations(catalog)):
         return
     with locks.relocating():
-        for former in previous_locations_in(
+        for old_location in previous_locations_in(
             lake_location, _metadata_locations(catalog)
         ):  # another process may have been faster
-            on_moved(former)
+            on_moved(old_location)
         _relocate_tables(lake_location, catalog)
 
 
@@ -80,9 +80,9 @@ def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
 class _Relocator:
     """Rewrites paths under the lake's old location. Other paths are unchanged."""
 
-    def __init__(self, former: str, present: str) -> None:
-        self._former = f"{former}/"
-        self._present = f"{present}/"
+    def __init__(self, old_root: str, new_root: str) -> None:
+        self._former = f"{old_root}/"
+        self._present = f"{new_root}/"
         self._io: FileIO = LakeIO()
         self._lengths: dict[str, int] = {}
 
@@ -114,7 +114,7 @@ class _Relocator:
         sync([location])
 
     def _rewrite_manifest_list(self, location: str) -> None:
-        """Updates the paths in a manifest list, and the manifests' lengths that readers rely on."""
+        """Updates the manifest paths and file sizes recorded in a manifest list."""
         lengths: list[int] = []
 
         def manifest(recorded: str) -> str:

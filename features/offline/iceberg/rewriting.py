@@ -37,7 +37,7 @@ def replace_rows(
     digest: str,
     summary: Mapping[str, str],
 ) -> ReplaceResult:
-    """Rewrites files without the matching rows, and adds new rows; reads one old file at a time."""
+    """Replaces the rows that match ``where`` with ``data``, rewriting one file at a time."""
     old: list[DataFile] = []
     removed = 0
 
@@ -76,10 +76,10 @@ def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionRes
 
 
 def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
-    """Groups each bucket's small files. Each group is merged into one file.
+    """Groups each bucket's small files for compaction. Each group becomes one file.
 
-    A file is merged with smaller ones only if together they have at least a quarter of its size. So
-    a row is rewritten only a few times, however often files are added.
+    To limit write amplification, a file is merged with smaller files only if their combined size is
+    at least a quarter of its own.
     """
     groups = []
     for _, bucket in itertools.groupby(sorted(files, key=_bucket), key=_bucket):
@@ -92,14 +92,14 @@ def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
 
 def _count_mergeable(files: Sequence[DataFile]) -> int:
     """Counts the files, smallest first, that are worth merging."""
-    worthwhile = total = 0
+    mergeable_count = total = 0
     for count, file in enumerate(files, 1):
         if total + _size(file) > TARGET_FILE_BYTES:
             break
         if _size(file) <= _MAX_SIZE_RATIO * total:
-            worthwhile = count
+            mergeable_count = count
         total += _size(file)
-    return worthwhile
+    return mergeable_count
 
 
 def _size(file: DataFile) -> int:

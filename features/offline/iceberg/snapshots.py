@@ -69,7 +69,7 @@ def _commit_expiration(
     expired_ids: Collection[int],
     report: OnStep,
 ) -> None:
-    """Writes metadata without the snapshots; retries if another process commits meanwhile."""
+    """Commits metadata without the expired snapshots, retrying on commit conflicts."""
 
     def before_commit(location: str) -> None:
         sync([location])

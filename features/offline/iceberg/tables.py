@@ -54,7 +54,8 @@ def partition_spec(table: TableSpec, schema: Schema) -> PartitionSpec:
     column = schema.find_field(table.bucket_by)
     if not isinstance(column.field_type, (StringType, LongType, IntegerType)):
         raise BadInput(
-            f"{table.name} cannot be bucketed by {table.bucket_by!r}, a {column.field_type}",
+            f"{table.name} cannot be bucketed by {table.bucket_by!r}: "
+            f"unsupported column type {column.field_type}",
             "Bucket by a str or int column.",
         )
     transform: BucketTransform[Any] = BucketTransform(table.buckets)
@@ -90,7 +91,7 @@ def spec_of(name: str, table: Table) -> TableSpec:
 
 
 def as_stored(table: TableSpec) -> TableSpec:
-    """Returns the spec with the types that Iceberg reads back, such as string for large_string."""
+    """Normalizes a table spec to Iceberg's storage types, such as large_string to string."""
     return replace(table, schema=_arrow_schema(iceberg_schema(table)))
 
 
