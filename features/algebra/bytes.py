@@ -32,7 +32,10 @@ class BinaryWriter:
         self._parts = bytearray()
 
     def whole(self, number: int) -> None:
-        """Writes an integer: one byte if it is small, otherwise its size and two's complement."""
+        """Writes a variable-length integer.
+
+        Small values take one byte. Larger values are written as length-prefixed two's complement.
+        """
         if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
             self._parts.append(number + _INLINE_BIAS)
             return
@@ -111,7 +114,7 @@ class BinaryReader:
         self._offset = offset
 
     def whole(self) -> int:
-        """Reads an integer."""
+        """Reads a variable-length integer."""
         offset = self._offset
         try:
             first = self._data[offset]
@@ -149,7 +152,7 @@ class BinaryReader:
         return numbers
 
     def event(self) -> tuple[int, int, Any, Any]:
-        """Reads an event of a ``first`` or ``last`` partial: two timestamps, sequence, value."""
+        """Reads a ``first`` or ``last`` entry: (event time, available time, sequence, value)."""
         offset = self._offset
         if self._data[offset + _TIMES.size : offset + _TIMES.size + 2] == b"nf":
             try:

@@ -1,7 +1,7 @@
 """Collection aggregations: distinct count, histogram, quantiles and group-by.
 
-Their size is bounded. A partial that exceeds its limit permanently becomes ``OVER``, regardless of
-event order.
+Each collection has a size limit. A partial that exceeds it is permanently marked as overflowed,
+regardless of event order.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _NAN_BUCKET = -_INFINITY_BUCKET - 1
 
 
 class BoundedMap(Algebra):
-    """A size-limited map from values or groups to the partials of an inner algebra."""
+    """Base class for aggregations that store one partial per key, up to a size limit."""
 
     _bound: int
     _entry_label: str

@@ -73,18 +73,18 @@ class CompiledAggregation:
     def take(self, columns: Mapping[str, pa.Array], size: int) -> AggregationInput:
         """Computes the aggregation's input from the columns of ``size`` events."""
         q = pa.nulls(size)  # aggregations cannot read q, and an array of nulls takes no memory
-        chosen, failed = np.ones(size, dtype=bool), None
+        is_selected, failed = np.ones(size, dtype=bool), None
         if self._condition is not None:
             condition = self._condition(columns, q)
             failed = condition.errors
-            chosen = condition.values.fill_null(False).to_numpy(zero_copy_only=False)
+            is_selected = condition.values.fill_null(False).to_numpy(zero_copy_only=False)
         groups = None if self.spec.group is None else columns[self.spec.group]
         if groups is not None:
-            chosen = chosen & groups.is_valid().to_numpy(zero_copy_only=False)
-        values, failed = self._compute_values(columns, q, chosen, failed)
+            is_selected = is_selected & groups.is_valid().to_numpy(zero_copy_only=False)
+        values, failed = self._compute_values(columns, q, is_selected, failed)
         if failed is not None:
-            chosen = chosen | failed
-        return AggregationInput(chosen, values, failed, groups, self._signs(columns))
+            is_selected = is_selected | failed
+        return AggregationInput(is_selected, values, failed, groups, self._signs(columns))
 
     def _signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
@@ -93,13 +93,13 @@ class CompiledAggregation:
         return np.where(is_retraction, -1, 1)
 
     def _compute_values(
-        self, columns: Mapping[str, pa.Array], q: pa.Array, chosen: Any, failed: Any
+        self, columns: Mapping[str, pa.Array], q: pa.Array, is_selected: Any, failed: Any
     ) -> tuple[pa.Array | None, Any]:
         if self._value is None:
             return None, failed
         column = self._value(columns, q)
         if column.errors is not None:
-            errors = column.errors & chosen
+            errors = column.errors & is_selected
             failed = errors if failed is None else failed | errors
         if failed is not None and not failed.any():
             failed = None
@@ -151,8 +151,8 @@ def plain_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
     if inputs.signs is not None:
         signed = zip(values, inputs.signs.tolist(), strict=True)
         values = [None if value is None else (value, sign) for value, sign in signed]
-    chosen = inputs.chosen.tolist()
-    values = [value if c else None for value, c in zip(values, chosen, strict=True)]
+    is_selected = inputs.chosen.tolist()
+    values = [value if c else None for value, c in zip(values, is_selected, strict=True)]
     if inputs.failed is not None:
         for i in np.flatnonzero(inputs.failed):
             values[i] = FAILED
@@ -279,7 +279,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     """The header of a packed cell: its format, the number of blocks, and their offsets."""
 
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
-        """Groups the aggregations of a view, given in order."""
+        """Creates the ordered collection and assigns each aggregation to a storage group."""
         new = super().__new__(cls, slots)
         new.groups = _group_aggregations(new)
         locations = {

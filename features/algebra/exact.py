@@ -1,8 +1,8 @@
-"""Exact sums of floats, which do not depend on the order or partitioning of the values.
+"""Exact floating-point sums, independent of the order or partitioning of the values.
 
-A finite float is ``mantissa · 2**exponent`` with integers, and so is a sum of them. Sums are stored
-with an odd mantissa (or as 0 · 2**0), so equal sums have equal bytes. NaN and infinities are
-counted separately. Only the final result is rounded, once.
+Every finite float, and every sum of floats, equals ``mantissa · 2**exponent`` for two integers.
+Sums are normalized to an odd mantissa (or 0 · 2**0), so equal sums serialize identically. NaN and
+infinities are counted separately. Only the final result is rounded.
 """
 
 from __future__ import annotations
@@ -111,18 +111,18 @@ def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
         return math.inf if numerator > 0 else -math.inf
 
 
-def non_finite_sum(specials: NonFiniteCounts) -> float | None:
+def non_finite_sum(counts: NonFiniteCounts) -> float | None:
     """Returns the sum implied by NaNs and infinities, or None if all values are finite."""
-    if specials == ALL_FINITE:
+    if counts == ALL_FINITE:
         return None
-    if specials.nan or (specials.plus and specials.minus):
+    if counts.nan or (counts.plus and counts.minus):
         return math.nan
-    return math.inf if specials.plus else -math.inf
+    return math.inf if counts.plus else -math.inf
 
 
 def variance(count: int, total: ScaledInt, squares: ScaledInt) -> float:
     """Computes the sample variance from exact sums, rounding once. Requires ``count >= 2``."""
-    low = min(2 * total.exponent, squares.exponent)
-    squared = total.mantissa * total.mantissa << (2 * total.exponent - low)
-    spread = count * (squares.mantissa << (squares.exponent - low)) - squared
-    return ratio(spread, count * (count - 1), low)
+    exponent = min(2 * total.exponent, squares.exponent)
+    total_squared = total.mantissa * total.mantissa << (2 * total.exponent - exponent)
+    numerator = count * (squares.mantissa << (squares.exponent - exponent)) - total_squared
+    return ratio(numerator, count * (count - 1), exponent)

@@ -26,7 +26,7 @@ def fact_id(view: FeatureView) -> tuple[str, ...]:
 
 
 def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
-    """Returns one row per key and load, so that features never mix values from different rows.
+    """Deduplicates facts by key and load, so that features never mix values across rows.
 
     The row with the largest values wins. Columns are compared in name order, and null is lowest.
     """

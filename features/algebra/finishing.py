@@ -134,7 +134,7 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
-        counts = total = low = 0
+        counts = total = min_exponent = 0
         for i, data in enumerate(buffers):
             offset = offsets[i]
             count = data[offset] - _ZERO
@@ -157,13 +157,13 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
                 return fallback(buffers, offsets)
             offsets[i] = offset + 1
             counts += count
-            if exponent >= low:
-                total += mantissa << (exponent - low)
+            if exponent >= min_exponent:
+                total += mantissa << (exponent - min_exponent)
             else:
-                total, low = (total << (low - exponent)) + mantissa, exponent
+                total, min_exponent = (total << (min_exponent - exponent)) + mantissa, exponent
         if not counts:
             return _EMPTY
-        return exact.ratio(total, counts if is_mean else 1, low), "value"
+        return exact.ratio(total, counts if is_mean else 1, min_exponent), "value"
 
     return finish
 
@@ -227,7 +227,10 @@ def _read_large_int(data: bytes, offset: int) -> tuple[int, int]:
 
 
 class GroupReader:
-    """Reads selected aggregations of a group from cells that have no future events."""
+    """Computes selected aggregations in a storage group directly from packed cells.
+
+    The cells must not contain future events.
+    """
 
     def __init__(self, slots: Slots, number: int, indexes: Sequence[int]) -> None:
         group = slots.groups[number]
@@ -255,7 +258,7 @@ class GroupReader:
     def whole(
         self, cells: Sequence[OpenCell], q: int, ttl: int | None
     ) -> tuple[list[ValueAndState], int]:
-        """Returns the unwindowed values at ``q``, and the time (µs) of the next TTL expiry."""
+        """Returns the unwindowed values at query time ``q`` and the next TTL expiry (µs)."""
         buffers: list[bytes] = []
         offsets: list[int] = []
         for cell in cells:
@@ -279,15 +282,15 @@ class GroupReader:
         return values if self._reads_all else [values[index] for index in self._indexes]
 
     def _apply_ttl(
-        self, values: list[ValueAndState], newest: Sequence[int], q: int, ttl: int
+        self, values: list[ValueAndState], newest: Sequence[int], query_time: int, ttl: int
     ) -> tuple[list[ValueAndState], int]:
         """Marks the expired values. Returns all values and the time (µs) of the next expiry."""
         oldest = min(newest)
-        if oldest != NEVER and q - oldest <= ttl:
+        if oldest != NEVER and query_time - oldest <= ttl:
             return values, oldest + ttl + 1
         results, next_expiry = [], FOREVER
         for value, time in zip(values, newest, strict=True):
-            if time != NEVER and q - time > ttl:
+            if time != NEVER and query_time - time > ttl:
                 value = EXPIRED
             elif time != NEVER:
                 next_expiry = min(next_expiry, time + ttl + 1)

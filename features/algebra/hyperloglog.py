@@ -77,7 +77,10 @@ def register_and_rank(value: Any) -> tuple[int, int]:
 
 
 def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Estimates a distinct count from each row, a histogram of register ranks 0 to 53."""
+    """Estimates one distinct count per row of ``counts``.
+
+    Each row is a histogram of a sketch's register ranks, from 0 to 53.
+    """
     histograms = counts.astype(np.float64)
     total = REGISTERS * _tau(1.0 - histograms[:, -1] / REGISTERS)
     for rank in range(_RANK_BITS, 0, -1):

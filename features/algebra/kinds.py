@@ -45,12 +45,12 @@ class Algebra(Protocol):
         ...
 
     def read(self, data: BinaryReader) -> Partial:
-        """Reads a partial that ``write`` encoded."""
+        """Decodes a partial aggregate from its binary form."""
         ...
 
 
 class Count(Algebra):
-    """The number of values."""
+    """An aggregation that counts values."""
 
     def empty(self) -> int:
         return 0
@@ -111,27 +111,27 @@ class FloatSum(Algebra):
         return 0, ZERO, ALL_FINITE
 
     def add(self, partial: Partial, value: float, order: Order) -> Partial:
-        count, total, specials = partial
+        count, total, non_finite = partial
         if math.isfinite(value):
-            return count + 1, exact.add_scaled(total, to_scaled_int(value)), specials
-        return count + 1, total, count_non_finite(specials, value)
+            return count + 1, exact.add_scaled(total, to_scaled_int(value)), non_finite
+        return count + 1, total, count_non_finite(non_finite, value)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         return a[0] + b[0], exact.add_scaled(a[1], b[1]), merge_non_finite(a[2], b[2])
 
     def finish(self, partial: Partial) -> float | None:
         """Returns the correctly rounded sum or mean, or None if there are no values."""
-        count, total, specials = partial
+        count, total, non_finite = partial
         if count == 0:
             return None
-        special = exact.non_finite_sum(specials)
+        special = exact.non_finite_sum(non_finite)
         if special is not None:
             return special
         return exact.ratio(total.mantissa, count if self._mean else 1, total.exponent)
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        count, total, specials = partial
-        out.integers(count, *total, *encode_non_finite(specials))
+        count, total, non_finite = partial
+        out.integers(count, *total, *encode_non_finite(non_finite))
 
     def read(self, data: BinaryReader) -> Partial:
         count, mantissa, exponent, special = data.integers(4)
@@ -152,12 +152,17 @@ class Variance(Algebra):
         return 0, ZERO, ZERO, ALL_FINITE
 
     def add(self, partial: Partial, value: float, order: Order) -> Partial:
-        count, total, squares, specials = partial
+        count, total, squares, non_finite = partial
         if isinstance(value, float) and not math.isfinite(value):
-            return count + 1, total, squares, count_non_finite(specials, value)
+            return count + 1, total, squares, count_non_finite(non_finite, value)
         term = to_scaled_int(value)
         square = ScaledInt(term.mantissa * term.mantissa, 2 * term.exponent)
-        return count + 1, exact.add_scaled(total, term), exact.add_scaled(squares, square), specials
+        return (
+            count + 1,
+            exact.add_scaled(total, term),
+            exact.add_scaled(squares, square),
+            non_finite,
+        )
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         total, squares = exact.add_scaled(a[1], b[1]), exact.add_scaled(a[2], b[2])
@@ -165,17 +170,17 @@ class Variance(Algebra):
 
     def finish(self, partial: Partial) -> float | None:
         """Returns the result, None for fewer than two values, or NaN for non-finite input."""
-        count, total, squares, specials = partial
+        count, total, squares, non_finite = partial
         if count < 2:
             return None
-        if specials != ALL_FINITE:
+        if non_finite != ALL_FINITE:
             return math.nan
         variance = exact.variance(count, total, squares)
         return math.sqrt(variance) if self._root else variance
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        count, total, squares, specials = partial
-        out.integers(count, *total, *squares, *encode_non_finite(specials))
+        count, total, squares, non_finite = partial
+        out.integers(count, *total, *squares, *encode_non_finite(non_finite))
 
     def read(self, data: BinaryReader) -> Partial:
         count, *sums, special = data.integers(6)
@@ -294,10 +299,10 @@ def to_scaled_int(value: float) -> ScaledInt:
     return exact.normalize(numerator, 1 - denominator.bit_length())
 
 
-def count_non_finite(specials: NonFiniteCounts, value: float) -> NonFiniteCounts:
+def count_non_finite(non_finite: NonFiniteCounts, value: float) -> NonFiniteCounts:
     """Returns new counts that include ``value``, which is NaN or infinite."""
     kind = "nan" if value != value else "plus" if value > 0 else "minus"
-    return specials._replace(**{kind: getattr(specials, kind) + 1})
+    return non_finite._replace(**{kind: getattr(non_finite, kind) + 1})
 
 
 def merge_non_finite(a: NonFiniteCounts, b: NonFiniteCounts) -> NonFiniteCounts:

@@ -39,7 +39,10 @@ from tondo.features.offline.load_review import (
 def stored_remarks(
     views: Iterable[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> Iterator[str]:
-    """Checks the views' source rows at ``snapshots``, which default to the latest."""
+    """Yields data quality warnings about the views' source tables.
+
+    ``snapshots`` selects the snapshots to check and defaults to the latest.
+    """
     by_source: dict[str, list[FeatureView]] = {}
     for view in views:
         for consumer in (view, *(joined.view for joined in view.source.joined_views)):
@@ -60,7 +63,7 @@ def stored_remarks(
                 yield from _external_remarks(read, source, readers)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # An external table may have changed since, or have bad rows that were not needed.
-            yield f"the rows of {source.name} could not be checked: {error.what}"
+            yield f"source {source.name} could not be checked: {error.what}"
 
 
 def _external_remarks(
@@ -71,7 +74,7 @@ def _external_remarks(
     yield from key_remarks(read, source, views, source.table)
     if not source.id_columns and (copies := count_copies(read, source)):
         yield (
-            f"{source.table} has {rows_text(copies)} equal to another in all columns of "
+            f"{source.table} has {rows_text(copies)} identical to another row in all columns of "
             f"{source.name}, and all copies are counted. Remove any duplicates from that table, "
             "or declare the id columns with event_id= in the source"
         )
@@ -98,13 +101,19 @@ def _joined_error_remarks(
     table = events_of(source, lake, snapshots)
     assert isinstance(table, JoinedEvents)
     snapshot = (snapshots or {}).get(source.table)
-    bad, rows = table.count_bad_values(table.latest() if snapshot is None else snapshot, fallible)
-    errors = {out.ref: bad.errors[out.ref] for out in fallible.outputs if bad.errors[out.ref]}
+    bad_values, rows = table.count_bad_values(
+        table.latest() if snapshot is None else snapshot, fallible
+    )
+    errors = {
+        out.ref: bad_values.errors[out.ref]
+        for out in fallible.outputs
+        if bad_values.errors[out.ref]
+    }
     yield from error_remarks(
         causes,
         errors,
         f"{rows_text(rows)} of {source.table}",
-        effect=f"The features of {source.name} treat them as null",
+        effect=f"Features that read {source.name} treat these values as null",
     )
 
 
@@ -124,13 +133,13 @@ def _conflict_remarks(
         remedy = (
             f"load corrected rows: tondo features ingest {source.name} FILE --replace FROM/UNTIL"
             if source.at is None
-            else "remove the others there, or set the arrival time column with available_at="
+            else "delete the unwanted rows, or set the arrival time column with available_at="
         )
         yield (
             f"{source.table} has rows with the same {', '.join(source.id_columns)} that differ in "
             f"{', '.join(conflicts.columns)} ({conflicts.ids:,} id{'s' * (conflicts.ids > 1)}). "
-            "Features use the first to become available, and ties go to the row with the "
-            f"smallest values, even if it was added later. To choose, {remedy}"
+            "Features use the row that became available first, and ties go to the row with the "
+            f"smallest values, even if it was added later. To override this, {remedy}"
         )
 
 
@@ -145,7 +154,7 @@ def before_image_remarks(
                 f"{source.table} has {rows_text(count)} with {source.before_image} = true but no "
                 f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
                 "anyway, so its values are wrong, and counts can be negative. Load the "
-                "missing rows, such as a full copy from before the first change"
+                "missing rows, for example from a full snapshot taken before the first change"
             )
 
 
@@ -161,9 +170,9 @@ def _matched_columns(view: FeatureView) -> list[str]:
 def unmatched_before_images(
     read: LoadReader, source: Source, keys: Sequence[str], columns: Sequence[str]
 ) -> int:
-    """Counts the before-images that match no earlier row in ``columns``.
+    """Counts the before-images that have no earlier row with the same values in ``columns``.
 
-    Memory holds a few numbers for each row that equals a before-image.
+    Memory usage is proportional to the number of rows that match a before-image.
     """
     flag = str(source.before_image)
 
@@ -197,7 +206,7 @@ def unmatched_before_images(
 
 
 def _shortfall(contents: Numbers, is_image: Mask) -> int:
-    """Sums how far the running count falls below zero in each group of equal rows."""
+    """Counts the retractions that have no earlier insert, within each group of identical rows."""
     steps = np.where(is_image, -1, 1)
     balance = np.cumsum(steps)
     starts = np.unique(contents, return_index=True)[1]

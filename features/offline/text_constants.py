@@ -41,14 +41,14 @@ _VERBS = {
 def text_constant_remarks(
     views: Iterable[ViewPlan], lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
-    """Reports unmatched constants in the views' planned features."""
+    """Warns about filter constants in the planned features that match no stored value."""
     check = ConstantCheck(lake, snapshots)
     check.add_views(views)
     return check.remarks()
 
 
 def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
-    """Reports unmatched constants in a view's features, using the latest rows."""
+    """Warns about filter constants in a view that match no value in the latest snapshot."""
     plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
     return text_constant_remarks([plan], lake, {})
 
@@ -56,16 +56,19 @@ def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
 def join_constant_remarks(
     plan: ServicePlan, joined: Path, lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
-    """Reports unmatched constants in a join whose result file is ``joined``."""
+    """Warns about filter constants in a join plan that match no value in the data.
+
+    ``joined`` is the path of the join's result file.
+    """
     check = ConstantCheck(lake, snapshots)
     check.add_plan(plan, joined)
     return check.remarks()
 
 
 def rule_constant_remarks(
-    source: Source, load: LoadReader, broken: Collection[str], lake: Lake
+    source: Source, load: LoadReader, violated_rules: Collection[str], lake: Lake
 ) -> list[str]:
-    """Reports likely typos in a source's rules, skipping the rules in ``broken``."""
+    """Reports likely typos in a source's rules, skipping the rules in ``violated_rules``."""
     if not isinstance(source.expect, Expect):
         return []
     check, scope = (
@@ -74,7 +77,7 @@ def rule_constant_remarks(
     )
     for name, rule in source.expect.rows.items():
         # A list of allowed values with a typo rejects rows, which is reported anyway.
-        if name not in broken and getattr(rule, "op", "") != "is_in":
+        if name not in violated_rules and getattr(rule, "op", "") != "is_in":
             check.add(f"the rule {name!r}", rule, scope)
     return check.remarks(only_misspellings=True)
 
@@ -98,7 +101,7 @@ class ConstantCheck:
         self._conditions: dict[Any, _Condition] = {}
 
     def add(self, name: str, feature: Feature, scope: NameScope) -> list[ValueOrigin]:
-        """Adds the conditions in a feature or other expression; returns its value's origins."""
+        """Registers an expression's conditions for checking and returns its value origins."""
         for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
             for op, subject, constants in _comparisons(expr):
                 origins = scope.origins(subject)
@@ -113,7 +116,10 @@ class ConstantCheck:
         return scope.origins(feature)
 
     def add_views(self, views: Iterable[ViewPlan]) -> dict[str, list[ValueOrigin]]:
-        """Adds views; returns the origins of each ``@view:feature`` and ``view__feature``."""
+        """Registers the views' conditions for checking.
+
+        Returns each feature's value origins, keyed by both ``@view:feature`` and ``view__feature``.
+        """
         outputs: dict[str, list[ValueOrigin]] = {}
         for view in views:
             source = view.view.source
@@ -126,7 +132,10 @@ class ConstantCheck:
         return outputs
 
     def add_plan(self, plan: ServicePlan, joined: Path) -> NameScope:
-        """Adds a plan whose request fields are in the file ``joined``; returns its outputs."""
+        """Registers a plan's conditions for checking and returns its outputs' value origins.
+
+        Request fields are read from the result file ``joined``.
+        """
         outputs = self.add_views(plan.views)
         fields = ColumnReader("the spine", plan.request_columns, partial(result_batches, joined))
         for request in plan.requests:
@@ -167,7 +176,7 @@ def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
 
 
 def _are_integer_columns(origins: Iterable[ValueOrigin]) -> bool:
-    """Whether the values are stored integers, and not results of arithmetic."""
+    """Checks whether the origins are stored integer columns rather than computed values."""
     return all(
         origin.table
         and isinstance(origin.expr, Col)
@@ -187,22 +196,22 @@ def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
     first, *others = dict.fromkeys(condition.features)
     head = f"{first} {_VERBS[search.op].format(condition.subject)}"
-    note = f" The same condition is in {_format_list(others)}." if others else ""
+    note = f" The same condition is used in {_format_list(others)}." if others else ""
     tables = " or ".join(dict.fromkeys(each.table.name for each in search.origins if each.table))
     rows = f"none of the first {search.rows:,} rows" if search.is_partial else "no row"
     outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
     for constant, similar in search.missing.items():
         if similar is not None:
             yield (
-                f"{head} {constant!r}, {outcome}, but some have {similar!r:.80}. Spelling, case "
-                f"and spaces must match exactly.{note}"
+                f"{head} {constant!r}, {outcome}, but some rows contain {similar!r:.80}. "
+                f"Spelling, case and spaces must match exactly.{note}"
             )
     absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
     is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
     has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
     if absent and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
-        yield f"{head} {_format_list(absent)}, {outcome}. Its values include {examples}.{note}"
+        yield f"{head} {_format_list(absent)}, {outcome}. Actual values include {examples}.{note}"
 
 
 def _format_list(names: list[str]) -> str:

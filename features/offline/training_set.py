@@ -1,6 +1,6 @@
 """Reproducible training sets, which record their spine, plan, snapshots and result.
 
-Also erases one entity from them, and from other files of joined rows.
+Also supports erasing an entity's rows from training sets and other join outputs.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class TrainingSet:
 
     @property
     def path(self) -> Path:
-        """The path of the Parquet file with the spine's columns and one column per feature."""
+        """The path of the Parquet data file, which contains the spine and feature columns."""
         return Path(self.folder) / DATA
 
     @property
@@ -156,9 +156,9 @@ def build_training_set(
             "created_at": (clock or SystemClock()).now(),
         }
         (staging / RECORD).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
-        if bad := report.bad_values:
+        if bad_values := report.bad_values:
             (staging / _BAD_VALUES).write_bytes(
-                orjson.dumps({"errors": bad.errors, "nans": bad.nans})
+                orjson.dumps({"errors": bad_values.errors, "nans": bad_values.nans})
             )
         try:
             os.replace(staging, destination)
@@ -173,7 +173,7 @@ def load_training_set(folder: str | Path) -> TrainingSet:
     """Loads the training set stored in ``folder``. Raises NotFound or DamagedData."""
     path = Path(folder) / RECORD
     if not path.exists():
-        raise NotFound(f"no training set found in {folder}", "Build it first.")
+        raise NotFound(f"no training set found in {folder}", "Build the training set first.")
     try:
         data = orjson.loads(path.read_bytes())
         splits = {name: parse_split(split) for name, split in data["splits"].items()}
@@ -225,28 +225,28 @@ def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinRepor
     except NotFound as error:
         raise NotFound(
             f"training set {training_set.id} cannot be rebuilt: {error.what}",
-            "Build a new one. Snapshots are kept only while the training set stays in its folder "
-            "and the lake is the same. The data of this set is still complete.",
+            "Build a new training set. Snapshots are retained only while a training set stays in "
+            "its original folder and uses the same lake. The existing data is still complete.",
         ) from error
     digest = file_digest(path)
     if digest != training_set.digest and training_set.tzdata not in (None, DATABASE_VERSION):
         raise DamagedData(
-            f"training set {training_set.id} was built with the time zone database "
-            f"{training_set.tzdata}, and differs when it is rebuilt with {DATABASE_VERSION}",
-            "Install that release of the tzdata package, or build a new training set.",
+            f"training set {training_set.id} was built with time zone database "
+            f"{training_set.tzdata} and cannot be reproduced with {DATABASE_VERSION}",
+            "Install the original version of the tzdata package, or build a new training set.",
         )
     if digest != training_set.digest:
         raise DamagedData(
-            f"training set {training_set.id} had {training_set.digest}, but the rebuilt one has "
-            f"{digest}",
-            "Check what has changed: its spine, the lake's files, or the version of Tondo.",
+            f"digest mismatch after rebuilding training set {training_set.id}: "
+            f"expected {training_set.digest}, got {digest}",
+            "Check whether the spine, the lake's files or the Tondo version has changed.",
         )
     return report
 
 
 @contextmanager
 def staging_folder(parent: Path) -> Iterator[Path]:
-    """A temporary folder for a new training set, removed afterwards unless it was renamed."""
+    """Yields a temporary folder for a new training set and deletes it on exit unless renamed."""
     parent.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix=".making-", dir=parent, ignore_cleanup_errors=True) as folder:
         yield Path(folder)
@@ -255,9 +255,10 @@ def staging_folder(parent: Path) -> Iterator[Path]:
 def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = False) -> EraseResult:
     """Removes an entity's rows from a training set and marks the set as erased.
 
-    A set ``is_stale``, and is marked too, if features of other entities counted erased events.
-    The mark is written first, and each file is replaced by a rename, so that after a crash the same
-    call finishes the work. Raises DamagedData if the folder is not a training set.
+    Pass ``is_stale`` if erased events contributed to other entities' features; the set is then
+    marked even if it has no rows for the entity. The mark is written first and files are replaced
+    atomically, so the call can be repeated after a crash. Raises DamagedData if the folder is not a
+    training set.
     """
     try:
         record: dict[str, Any] = orjson.loads((folder / RECORD).read_bytes())
@@ -312,14 +313,14 @@ def schema_of(path: Path) -> pa.Schema:
 
 @contextmanager
 def _open_parquet(path: Path) -> Iterator[pq.ParquetFile]:
-    """Opens a Parquet file. Raises DamagedData, because Arrow's errors do not name the file."""
+    """Opens a Parquet file. If it is corrupt, raises DamagedData with the file's path."""
     try:
         with pq.ParquetFile(path, pre_buffer=False) as file:
             yield file
     except (pa.ArrowInvalid, OSError) as error:
         if getattr(error, "errno", None):  # the disk has failed, not the decoding
             raise
-        hint = "Restore it from a backup, or remove its training set or run."
+        hint = "Restore it from a backup, or delete the training set or run that it belongs to."
         raise DamagedData(f"{path} is damaged: {error}", hint) from error
 
 

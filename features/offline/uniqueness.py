@@ -79,7 +79,7 @@ def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table
 
 
 def _hashes(rows: pa.Table, source: Source) -> Numbers:
-    """Hashes each key to 64 bits. A collision only adds rows for ``_losers`` to compare."""
+    """Hashes each unique key to 64 bits. Collisions are resolved later by comparing values."""
     key = typed_columns(rows, source, source.unique_columns)
     return np.asarray(row_digests([*key.values()])[0])
 

@@ -1,4 +1,4 @@
-"""Maintenance of a lake: removes old rows and snapshots, and compacts small files."""
+"""Lake maintenance: expires old rows and snapshots, and compacts small files."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ class RetentionPlan:
 
 
 def plan_retention(
-    history: History, retention: Retention, needed: Collection[int], now: int
+    history: History, retention: Retention, pinned: Collection[int], now: int
 ) -> RetentionPlan:
     """Determines which snapshots to tag, untag and expire at ``now`` (UTC µs).
 
-    The latest snapshot, ``needed`` snapshots and snapshots with custom tags never expire.
+    The latest snapshot, ``pinned`` snapshots and snapshots with custom tags never expire.
     """
     days = {}
     for snapshot in history.snapshots:
@@ -57,7 +57,7 @@ def plan_retention(
             days[day_of(snapshot.at)] = snapshot.id
     tags = {tag: snapshot.id for snapshot in history.snapshots for tag in snapshot.tags}
     untag = frozenset(tag for tag in tags if _DAY_TAG.fullmatch(tag) and tag not in days)
-    retained = {*needed, *days.values(), *(id for tag, id in tags.items() if tag not in untag)}
+    retained = {*pinned, *days.values(), *(id for tag, id in tags.items() if tag not in untag)}
     expired = frozenset(
         snapshot.id
         for snapshot in history.snapshots
@@ -99,7 +99,7 @@ class CleanupResult:
 
 
 class ColumnSpan(NamedTuple):
-    """A row count, with a column's minimum and maximum in those rows."""
+    """The row count and a column's min and max values for a group of rows."""
 
     rows: int
     least: int
@@ -138,7 +138,7 @@ class MaintainedLake(Lake, Protocol):
         ...
 
     def keeping_files(self) -> AbstractContextManager[None]:
-        """Prevents the removal of any table's files, so that they can be copied."""
+        """Blocks file deletion in all tables while the context is open, so files can be copied."""
         ...
 
     def spans(self, name: str, column: str) -> list[ColumnSpan]:
@@ -149,7 +149,7 @@ class MaintainedLake(Lake, Protocol):
         ...
 
     def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
-        """Merges the small files of each bucket into one sorted file; no row changes.
+        """Merges each bucket's small files into one sorted file without changing any rows.
 
         Raises Conflict while another process replaces, compacts or erases.
         """
@@ -158,11 +158,11 @@ class MaintainedLake(Lake, Protocol):
     def retain(
         self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
     ) -> CleanupResult:
-        """Sets tags, removes snapshots, and removes every file that no snapshot needs.
+        """Applies a retention plan: updates tags, expires snapshots and deletes unused files.
 
-        Snapshots that are being read stay. Files of writes that never finished are removed if they
-        are older than ``unfinished`` (UTC µs). Raises Conflict while another process does the same
-        or erases.
+        Snapshots with active readers are retained. Files left by incomplete writes are deleted if
+        they predate ``unfinished`` (UTC µs). Raises Conflict if another process is expiring
+        snapshots or erasing rows.
         """
         ...
 
@@ -202,14 +202,14 @@ def maintain_table(
     lake: MaintainedLake,
     name: str,
     rules: RetentionRules,
-    needed: Collection[int],
+    pinned: Collection[int],
     now: int,
     report: OnStep,
 ) -> MaintenanceResult:
-    """Removes old rows, merges files, sets tags and removes snapshots, in this order.
+    """Deletes expired rows, compacts files, updates tags and expires snapshots, in that order.
 
-    Each step is atomic. ``needed`` snapshots stay, whatever the rules say. If another process is
-    working on the table, the remaining steps are left for the next time.
+    Each step is atomic. Snapshots in ``pinned`` are always retained. If another process has locked
+    the table, the remaining steps are deferred to the next run.
     """
     removed, compacted = 0, CompactionResult()
     try:
@@ -225,7 +225,7 @@ def maintain_table(
             removed = lake.replace(name, conditions, [], summary={EXPIRED: str(cutoff)}).removed
         report("compact")
         compacted = lake.compact(name, report)
-        plan = plan_retention(lake.history(name), rules.retention, needed, now)
+        plan = plan_retention(lake.history(name), rules.retention, pinned, now)
         report("retain")
         freed = lake.retain(name, plan, now - rules.unfinished, report)
     except Conflict as error:

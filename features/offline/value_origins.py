@@ -29,7 +29,7 @@ class ColumnReader:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ValueOrigin:
-    """An expression over the columns of a table, or a constant if there is no table."""
+    """The origin of a value: an expression over one table's columns, or a constant."""
 
     expr: Expr
     table: ColumnReader | None = None

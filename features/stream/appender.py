@@ -112,7 +112,10 @@ def lock_partition(folder: Path) -> Iterator[list[Path]]:
 
 @contextmanager
 def _repair_lock(folder: Path) -> Iterator[None]:
-    """Makes locking and repair atomic, so that a repair never causes a Conflict for a writer."""
+    """Holds a lock that serializes partition repair with writer startup.
+
+    Without it, a starting writer could mistake a repair for another writer and raise Conflict.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "gate").open("ab") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -150,7 +153,7 @@ def _repair(fd: int, path: Path) -> None:
     mark, size = segment.read_mark(fd, path), os.fstat(fd).st_size
     if size < mark.position:
         raise DamagedData(
-            f"{path} ends at byte {size}, before event {mark.offset - 1} is complete",
+            f"{path} is truncated at byte {size}: event {mark.offset - 1} is incomplete",
             "Restore the file from a backup: acknowledged events are missing.",
         )
     if size == mark.position:
@@ -208,14 +211,14 @@ def _erase_from(path: Path, offsets: Collection[int]) -> int:
         if not any(first <= offset < end.offset for offset in offsets):
             return 0
         start = SegmentPosition(first, HEADER_BYTES, NEVER)
-        blanks = [
+        tombstones = [
             segment.erased_record(record)
             for record in segment.records(file.fileno(), path, start, end.position)
             if record.offset in offsets and not record.erased
         ]
-        if blanks:
+        if tombstones:
             data = bytearray(file.read())
-            for position, blank in blanks:
-                data[position : position + len(blank)] = blank
+            for position, tombstone in tombstones:
+                data[position : position + len(tombstone)] = tombstone
             write_file(path, data)
-    return len(blanks)
+    return len(tombstones)

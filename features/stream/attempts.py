@@ -47,7 +47,7 @@ class Attempt:
 
 
 class AttemptFile:
-    """A partition's attempt file, used only by that partition's processor."""
+    """A file that tracks a partition's in-progress events, to identify the cause of a crash."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -73,7 +73,7 @@ class AttemptFile:
         return self._before.until if self._before.view == view else 0
 
     def begin(self, until: int, view: str = "") -> None:
-        """Records that the events before an offset are about to be processed."""
+        """Records the start of processing for events up to the offset ``until`` (exclusive)."""
         current = self._now if self._now.view == view else Attempt()
         self._write(replace(current, until=until, view=view))
 

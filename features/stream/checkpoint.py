@@ -51,7 +51,7 @@ class Checkpoint:
         with self._storage():
             path.mkdir(parents=True, exist_ok=True)
             if (path / _DAMAGED).exists():
-                raise lmdb.CorruptedError("an earlier read found damage")
+                raise lmdb.CorruptedError("an earlier read detected corruption")
             self._env = lmdb.open(str(path), map_size=_MAP_BYTES, max_dbs=3, max_spare_txns=4)
             self._env.reader_check()
             self._metadata = self._env.open_db(b"own")
@@ -76,7 +76,7 @@ class Checkpoint:
             return value
 
     def spaces(self) -> tuple[str, ...]:
-        """Returns the sorted names of the existing spaces."""
+        """Returns the names of all key spaces, in sorted order."""
         with self._transaction() as txn, txn.cursor(db=self._spaces) as cursor:
             return tuple(name.decode() for name in cursor.iternext(values=False))
 
@@ -129,7 +129,7 @@ class Checkpoint:
                 self._clear(txn, prefix)
 
     def copy_to(self, path: Path, unwanted: CellPredicate) -> int:
-        """Writes a copy without the unwanted cells and returns the number omitted."""
+        """Copies the checkpoint without the ``unwanted`` cells. Returns the number omitted."""
         shutil.rmtree(path, ignore_errors=True)
         omitted = 0
         with (
@@ -154,7 +154,7 @@ class Checkpoint:
 
     @contextmanager
     def copied(self) -> Iterator[Path]:
-        """Yields a temporary folder with a consistent copy, without blocking saves."""
+        """Yields a temporary folder with a consistent checkpoint copy. Saves are not blocked."""
         folder = self._path / _COPY
         with self._storage():
             shutil.rmtree(folder, ignore_errors=True)
@@ -179,7 +179,7 @@ class Checkpoint:
         offset = _decode_int(txn.get(_OFFSET, db=self._metadata))
         if offset != self._last_offset:
             raise Conflict(
-                f"another process moved the checkpoint {self._path} from "
+                f"another process moved checkpoint {self._path} from offset "
                 f"{self._last_offset} to {offset}",
                 "Stop this process. A newer process has taken over the partition.",
             )
@@ -233,12 +233,12 @@ class Checkpoint:
         try:
             yield
         except lmdb.BadValsizeError as error:
-            raise BadInput(f"a name in the checkpoint {self._path} is too long: {error}") from error
+            raise BadInput(f"a key in checkpoint {self._path} is too long: {error}") from error
         except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
             with suppress(OSError):
                 (self._path / _DAMAGED).touch()  # makes the next process fail on open
             raise DamagedData(
-                f"the checkpoint {self._path} is damaged: {error}",
+                f"checkpoint {self._path} is damaged: {error}",
                 "Remove the checkpoint to recompute the state from the event log.",
             ) from error
         except (lmdb.Error, OSError) as error:
@@ -247,11 +247,11 @@ class Checkpoint:
     def _translate_error(self, error: Exception) -> Conflict | Unavailable:
         if "already open in this process" in str(error):
             return Conflict(
-                f"the checkpoint {self._path} is already open in this process",
+                f"checkpoint {self._path} is already open in this process",
                 "Close the open checkpoint first, or reuse it.",
             )
         return Unavailable(
-            f"the checkpoint {self._path} cannot be accessed: {error}",
+            f"checkpoint {self._path} cannot be accessed: {error}",
             "Check that the disk is not full and that the files are readable and writable.",
         )
 

@@ -46,7 +46,7 @@ class Tally:
 
 
 def load_tally(checkpoint: Checkpoint, first: int) -> Tally:
-    """Loads the tally from the checkpoint, or starts a new tally at the offset ``first``."""
+    """Loads outcome counts from a checkpoint, defaulting to zero at the offset ``first``."""
     raw = checkpoint.meta(_COUNTS)
     if raw is None:
         return Tally(first)
@@ -76,7 +76,7 @@ def check_columns(checkpoint: Checkpoint, source: Source) -> None:
     for name, dtype in _saved_columns(checkpoint).items():
         if source.columns.get(name, dtype) != dtype:
             raise DefinitionError(
-                f"the stream {source.stream!r} stores column {name!r} as {dtype}, "
+                f"stream {source.stream!r} stores column {name!r} as {dtype}, "
                 f"but source {source.name!r} now declares {source.columns[name]}",
                 "Use a new source name and table to read the topic again from the start."
                 if source.topic
@@ -90,7 +90,7 @@ def _saved_columns(checkpoint: Checkpoint) -> dict[str, DType]:
 
 
 def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
-    """Returns metadata with the state format and the type of every column ever declared."""
+    """Encodes the state format and all past and present column types as checkpoint metadata."""
     columns = {**_saved_columns(checkpoint), **source.columns}
     return {_COLUMNS: orjson.dumps(columns), _FORMAT: str(FORMAT).encode()}
 
@@ -123,7 +123,7 @@ def load_skipped_offsets(checkpoint: Checkpoint, view: str) -> frozenset[int]:
 
 
 def culprit_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
-    """Returns the changes that quarantine a crashing event, or skip it for a single view."""
+    """Builds checkpoint updates that quarantine a poison event, or skip it for a single view."""
     if attempt.view:
         return {SKIPPED_SPACE: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
     return {QUARANTINE: quarantine_changes({attempt.offset: attempt.skip_reason})}
@@ -138,6 +138,6 @@ def flush_meta(tally: Tally, progress: Iterable[GenerationProgress]) -> dict[str
     return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
 
 
-def landed_meta(landed: LandingProgress) -> dict[str, bytes]:
+def landed_meta(progress: LandingProgress) -> dict[str, bytes]:
     """Encodes the lake write progress as checkpoint metadata."""
-    return {_LANDED: orjson.dumps(asdict(landed))}
+    return {_LANDED: orjson.dumps(asdict(progress))}

@@ -165,7 +165,7 @@ class _Partition:
         return end
 
     def _open_next(self, index: int, end: SegmentPosition) -> bool:
-        """Returns whether a segment has a successor, and opens the successor if so."""
+        """Opens the segment after ``index``. Returns False if no such segment exists."""
         current = self._segments[index]
         if index + 1 == len(self._segments):
             path = segment_path(self._folder, end.offset)
@@ -174,8 +174,8 @@ class _Partition:
             self._segments.append(Segment(path))
         if self._segments[index + 1].first != end.offset:
             raise DamagedData(
-                f"{current.path} ends before event {end.offset}, "
-                f"but {self._segments[index + 1].path} starts at a different event",
+                f"gap in the log after segment {current.path}: "
+                f"expected {self._segments[index + 1].path} to start at event {end.offset}",
                 "Restore the missing segment from a backup.",
             )
         return True

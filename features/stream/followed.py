@@ -23,7 +23,7 @@ _log = logging.getLogger("tondo.stream")
 
 
 class Missed(Unavailable):
-    """An event became visible in the log too late to be included in a join."""
+    """Raised when an event appears in the log too late to be included in a join."""
 
 
 class SourceFollower:
@@ -37,7 +37,7 @@ class SourceFollower:
         self,
         algebra: ViewAlgebra,
         tail: Version,
-        reading: JoinPosition,
+        position: JoinPosition,
         *,
         log: EventLog,
         lake: Lake,
@@ -56,7 +56,7 @@ class SourceFollower:
             SeenIds(checkpoint, f"{space}/{partition}")
             for partition in range(source.partitions if source.id_columns else 0)
         ]
-        self.reading = reading
+        self.reading = position
         self._expired_rows = sorted(self._read_expired_rows(), key=_available_at, reverse=True)
 
     def rows_before(self, time: int) -> list[EventRow]:
@@ -64,15 +64,15 @@ class SourceFollower:
 
         Raises Missed if any row should have been returned by an earlier call.
         """
-        through, offsets = self.reading.through, list(self.reading.offsets)
-        if time <= through:
+        watermark, offsets = self.reading.through, list(self.reading.offsets)
+        if time <= watermark:
             return []
         rows = []
         while self._expired_rows and _available_at(self._expired_rows[-1]) < time:
             rows.append(self._expired_rows.pop())
         for partition, offset in enumerate(offsets):
             end = self._log.offset_at(partition, time)
-            for block in self._read_blocks(partition, offset, end, through):
+            for block in self._read_blocks(partition, offset, end, watermark):
                 rows += self._accepted_rows(block, partition)
             offsets[partition] = max(offset, end)
         self.reading = JoinPosition(time, self.reading.snapshot, tuple(offsets))
@@ -95,15 +95,17 @@ class SourceFollower:
             for block in read_expired_blocks(self._lake, source, partition, since, first, BLOCK):
                 yield from self._accepted_rows(block, partition)
 
-    def _read_blocks(self, partition: int, offset: int, end: int, through: int) -> Iterator[Block]:
+    def _read_blocks(
+        self, partition: int, offset: int, end: int, watermark: int
+    ) -> Iterator[Block]:
         name = self._algebra.source.name
         while offset < end:
             try:
                 events = self._log.read(partition, offset, min(BLOCK, end - offset))
             except NotFound as error:
-                raise Missed(f"source {name} was not read in time: {error.what}") from None
-            if events[0].appended_at < through:
-                raise Missed(f"an event from source {name} became visible too late")
+                raise Missed(f"events from source {name} expired unread: {error.what}") from None
+            if events[0].appended_at < watermark:
+                raise Missed(f"an event from source {name} arrived too late to be joined")
             yield self._classifiers[partition](events)
             offset = events[-1].offset + 1
 

@@ -92,5 +92,6 @@ def decode_event(frame: Frame, payload: bytes) -> Event:
 def _corruption_error(location: str) -> DamagedData:
     return DamagedData(
         f"{location} is corrupted",
-        "Restore the log from a backup. Only Tondo may write to it. No event was skipped.",
+        "Restore the log from a backup, and ensure that only Tondo writes to it. "
+        "No event was skipped.",
     )

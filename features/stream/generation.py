@@ -1,4 +1,4 @@
-"""Manages generations. A generation is one partition's head for one view version."""
+"""Manages generations: the streaming state (head) of one view version in one partition."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class GenerationProgress:
 
     @classmethod
     def of(cls, data: dict[str, Any]) -> GenerationProgress:
-        """Parses the output of ``to_data``."""
+        """Deserializes progress from the dict returned by ``to_data``."""
         joined = {role: JoinPosition(**read) for role, read in data.get("joined", {}).items()}
         return cls(**{**data, "version": Version(**data["version"]), "joined": joined})
 
@@ -78,7 +78,7 @@ class HeadJoiner(Protocol):
         ...
 
     def changes(self) -> Changes:
-        """Returns the changes since the last call to ``saved``."""
+        """Returns the state changes that have not been checkpointed yet."""
         ...
 
     def saved(self) -> None:
@@ -102,12 +102,12 @@ class Generation:
         algebra: ViewAlgebra,
         checkpoint: Checkpoint,
         excluded: DigestSet | None = None,
-        joining: HeadJoiner | None = None,
+        joiner: HeadJoiner | None = None,
     ) -> None:
         self._progress = progress
         self.algebra = algebra
         self.excluded = excluded
-        self._joiner = joining
+        self._joiner = joiner
         self._states = StateCache(algebra.slots, checkpoint, space_of(progress.version))
 
     @property
@@ -146,7 +146,10 @@ class Generation:
         self._update_newest(events)
 
     def try_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:
-        """Adds rows to copies of the states and returns the copies. Raises as ``add`` would."""
+        """Applies rows to copies of the entity states as a dry run, and returns the copies.
+
+        Raises the same errors as ``add``.
+        """
         current = self._states.of({row.key for row in rows})
         states: dict[bytes, EntityState] = {}
         for row in rows:
@@ -159,7 +162,7 @@ class Generation:
         return states
 
     def put(self, states: dict[bytes, EntityState], events: pa.Table) -> None:
-        """Stores the states from a successful trial run of these events."""
+        """Commits the entity states that ``try_rows`` computed for these events."""
         self._states.of(()).update(states)
         self._states.touched |= states.keys()
         self._update_newest(events)
@@ -179,7 +182,7 @@ class Generation:
         return Head(offset, self._progress.newest, self._progress.through)
 
     def settled(self) -> tuple[list[Cell], Changes]:
-        """Returns the store cells and checkpoint changes that a flush must write."""
+        """Returns the pending online store writes and checkpoint changes for the next flush."""
         cells, states = self._states.settled()
         joined = {} if self._joiner is None else self._joiner.changes()
         return cells, {self._states.space: states, **joined}
@@ -218,6 +221,6 @@ def is_retired(progress: GenerationProgress, published: Sequence[Version]) -> bo
 def versions_without_head(
     published: Sequence[Version], existing: Collection[Version], partition: int
 ) -> list[Version]:
-    """Returns the served versions that need a head in this partition but have none."""
+    """Returns the served versions whose head has not been built for this partition."""
     served = published[:SERVED_VERSIONS]
     return [v for v in served if partition < v.partitions and v not in existing]

@@ -1,4 +1,4 @@
-"""Tracks the event ids in a partition and in a tail, for deduplication."""
+"""Tracks the event ids already seen in a log partition or a view's tail, for deduplication."""
 
 from __future__ import annotations
 

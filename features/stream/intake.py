@@ -108,13 +108,13 @@ def check_finished(folder: Path) -> None:
     for path in sorted(folder.glob("*.json")):
         if _last_attempt(folder, path.stem).state == "begun":
             raise Conflict(
-                f"only part of a file is in the log of {folder.parent.name}",
+                f"a file was only partially appended to log {folder.parent.name}",
                 "Run `tondo features ingest SOURCE FILE --stream` with the same file to finish it.",
             )
 
 
 def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
-    """Returns each row's partition, by ``event_id`` so that duplicates share a partition.
+    """Assigns rows to partitions by ``event_id``, so that duplicates share a partition.
 
     Rows without an id use the source's bucket column, or its first column that can be hashed.
     """
@@ -222,7 +222,7 @@ def _lock_folder(folder: Path) -> Iterator[None]:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"another process is appending files to the log of {folder.parent.name}",
+                f"another process is appending files to log {folder.parent.name}",
                 "Wait for that process to finish, then try again.",
             ) from None
         yield

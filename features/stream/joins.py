@@ -58,7 +58,7 @@ class JoinManager:
         return {plan.role: self._write_tail(plan, head) for plan in _joined_view_plans(algebra)}
 
     def of(self, algebra: ViewAlgebra, head: Version, read: JoinPositions) -> EventJoiner | None:
-        """Returns a joiner that resumes at the positions in ``read``, or None without joins.
+        """Creates a joiner that resumes at ``read``. Returns None if the view has no joins.
 
         Raises NotFound if the lake no longer has a tail's snapshot.
         """
@@ -124,7 +124,7 @@ class EventJoiner:
         return {view.plan.role: view.reading for view in self._views}
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """Returns the changes since the last call to ``saved``, by checkpoint space."""
+        """Returns the unsaved state changes, grouped by checkpoint space."""
         return {space: cells for view in self._views for space, cells in view.changes().items()}
 
     def saved(self) -> None:
@@ -138,7 +138,7 @@ class EventJoiner:
 
 
 class JoinedView:
-    """Looks up a view's features at non-decreasing points in time."""
+    """Looks up a joined view's point-in-time features. Query times must not decrease."""
 
     def __init__(
         self,
@@ -179,7 +179,7 @@ class JoinedView:
         }
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """Returns the changes since the last call to ``saved``, by checkpoint space."""
+        """Returns the unsaved state changes, grouped by checkpoint space."""
         _, states = self._states.settled()
         ids = {} if self._follower is None else self._follower.changes()
         return {self._states.space: states, **ids}

@@ -76,7 +76,7 @@ class PartitionLakeWriter:
         self._conflicts = conflicts
 
     def marked(self, previous: LandingProgress) -> LandingProgress:
-        """Returns the later of ``previous`` and the progress recorded in the lake."""
+        """Returns the write progress recorded in the lake, or ``previous`` if that is later."""
         return _merge_progress(previous, self._read_marks())
 
     def land(self, previous: LandingProgress, end_offset: int) -> tuple[LandingProgress, int]:
@@ -135,9 +135,10 @@ class PartitionLakeWriter:
                 self._dead_letter_table, pending.letters, pending.marks.letters, pending.to
             )
 
-    def _append(self, table: TableSpec, data: Any, mark: int, to: int) -> None:
-        digest = f"{self._partition_name}/{mark}"  # quotas recognize landed events by this form
-        self._lake.append(table.name, data, digest=digest, summary={self._mark: str(to)})
+    def _append(self, table: TableSpec, data: Any, previous_offset: int, end_offset: int) -> None:
+        # Quota accounting recognizes streamed events by this digest format.
+        digest = f"{self._partition_name}/{previous_offset}"
+        self._lake.append(table.name, data, digest=digest, summary={self._mark: str(end_offset)})
 
     def _read_marks(self) -> LandingProgress:
         return LandingProgress(

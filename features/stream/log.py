@@ -85,7 +85,10 @@ class EventLog(Protocol):
         ...
 
     def offset_at(self, partition: int, appended_at: int) -> int:
-        """Returns the first offset appended at or after a timestamp (UTC µs), or the end."""
+        """Returns the offset of the first event appended at or after a timestamp (UTC µs).
+
+        Returns the end offset if no such event exists.
+        """
         ...
 
 
@@ -97,7 +100,7 @@ def first_retained_offset(log: EventLog, partition: int) -> int:
 def check_partition_count(partitions: int) -> None:
     """Raises BadInput if the partition count is less than 1."""
     if partitions < 1:
-        raise BadInput(f"a log cannot have {partitions} partitions", "Use at least 1 partition.")
+        raise BadInput(f"invalid partition count: {partitions}", "Use at least 1 partition.")
 
 
 def check_partition(partition: int, partitions: int) -> None:
@@ -124,6 +127,6 @@ def missing_event_error(offset: int, kind: str, name: str) -> DamagedData:
 def partition_count_error(log: object, actual: object, partitions: int) -> Conflict:
     """Builds the error for a partition count mismatch."""
     return Conflict(
-        f"the log {log} has {actual} partitions, not {partitions}",
+        f"log {log} has {actual} partitions, not {partitions}",
         "Use the original partition count or create a new log. Logs cannot be repartitioned.",
     )

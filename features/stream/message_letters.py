@@ -47,7 +47,7 @@ def pack(data: bytes) -> str:
 
 
 def unpack(text: str) -> bytes:
-    """Decodes the output of ``pack``."""
+    """Decodes and decompresses a string created by ``pack``."""
     return zlib.decompress(b64decode(text))
 
 

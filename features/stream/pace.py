@@ -12,14 +12,14 @@ JOIN_DELAY = SECOND // 5
 
 
 class FlushThrottle:
-    """Limits a worker with a backlog to one flush every ``every_s`` seconds.
+    """Limits a worker with a backlog to one flush every ``interval_s`` seconds.
 
     A flush serializes each modified entity once, however many times it changed, so flushing less
     often saves work. A worker without a backlog flushes immediately.
     """
 
-    def __init__(self, every_s: float, timer: Callable[[], float] = time.monotonic) -> None:
-        self._every_s, self._timer = every_s, timer
+    def __init__(self, interval_s: float, timer: Callable[[], float] = time.monotonic) -> None:
+        self._every_s, self._timer = interval_s, timer
         self._flushed_at = timer()
 
     def is_due(self, is_behind: bool) -> bool:

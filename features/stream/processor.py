@@ -154,7 +154,7 @@ class StreamProcessor:
         while self.offset < offset:
             if not self.step(min(BLOCK, offset - self.offset)):
                 raise NotFound(
-                    f"{self._partition_name} has no event {offset - 1}",
+                    f"event {offset - 1} not found in {self._partition_name}",
                     f"Use an offset up to {self._log.end(self._partition)}.",
                 )
         self.flush(through)
@@ -167,10 +167,10 @@ class StreamProcessor:
             # A processor on another node must not count events that are dead letters in the lake.
             self.snapshot()
             self._quarantined_in_snapshot = len(self._quarantined)
-        landed, rows = self._lander.land(self._landed, self.offset)
-        if landed != self._landed:
-            self._checkpoint.save(self.offset, {}, metadata.landed_meta(landed))
-            self._landed = landed
+        progress, rows = self._lander.land(self._landed, self.offset)
+        if progress != self._landed:
+            self._checkpoint.save(self.offset, {}, metadata.landed_meta(progress))
+            self._landed = progress
         return rows
 
     def start_head(self, version: Version) -> None:
@@ -180,7 +180,7 @@ class StreamProcessor:
         """
         if version.view not in self._algebras:
             raise NotFound(
-                f"the stream {self._source.stream} does not feed {version.view}",
+                f"stream {self._source.stream} does not feed view {version.view}",
                 "Apply the view's definition first.",
             )
         self._recover()
@@ -246,7 +246,7 @@ class StreamProcessor:
         self._needs_reload = False
 
     def _skip_culprit(self) -> None:
-        """Skips the event that crashed the previous processes, if any."""
+        """Skips the poison event, if one has repeatedly crashed the processor."""
         attempt = self._attempts.last(self._checkpoint.offset())
         if attempt.culprit is not None:
             _log.error(
@@ -288,7 +288,10 @@ class StreamProcessor:
         return True
 
     def _invalidate(self, error: Exception) -> None:
-        """Forces a reload from the checkpoint. Only a MemoryError is blamed on an event."""
+        """Invalidates the in-memory state after an error, forcing a reload from the checkpoint.
+
+        Only a MemoryError counts as a crash caused by the current event.
+        """
         self._needs_reload = True
         if not isinstance(error, MemoryError):
             self._attempts.end()
@@ -311,7 +314,7 @@ class StreamProcessor:
     def _select_events(
         self, generation: Generation, block: Block, accepted: pa.Table
     ) -> pa.Table | None:
-        """Returns a generation's events, or None if the next flush must rebuild it."""
+        """Selects the events for a generation. Returns None if the generation must be rebuilt."""
         try:
             return generation.select(block, accepted)
         except Missed as error:
@@ -377,9 +380,9 @@ class StreamProcessor:
         events = self._log.read(self._partition, offset, limit)
         return self._classify(events) if events else None
 
-    def _flush(self, through: int | None) -> None:
+    def _flush(self, watermark: int | None) -> None:
         self._reconcile()
-        times = [time for time in (through, self._tally.newest) if time is not None]
+        times = [time for time in (watermark, self._tally.newest) if time is not None]
         for generation in self._generations.values():
             generation.advance_watermark(max([generation.version.cut, *times]))
         generations = list(self._generations.values())
@@ -455,7 +458,7 @@ class StreamProcessor:
         return self._replay.head(version.view, create_generation, start, self.offset, read_expired)
 
     def _drop_failed_attempts(self, version: Version) -> None:
-        """Drops the generations of failed attempts at the same version number."""
+        """Drops generations left over from failed builds of the same version number."""
         for progress in [generation.progress for generation in self._generations_for(version.view)]:
             if progress.version.number == version.number and not progress.published:
                 del self._generations[progress.version]

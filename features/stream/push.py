@@ -104,7 +104,7 @@ def _parse(text: bytes, location: str) -> Any:
         value = parse_json(text)
         duplicate_keys = repeated_keys(text) if may_repeat_keys(text, value) else []
     except (JSONDecodeError, RecursionError) as error:
-        raise BadInput(f"{location} is not JSON: {error}", _FORMAT_HINT) from None
+        raise BadInput(f"{location} is not valid JSON: {error}", _FORMAT_HINT) from None
     if duplicate_keys:
         raise BadInput(
             f"{location} contains the duplicate key {duplicate_keys[0]!r}",
@@ -163,7 +163,7 @@ class SharedAppender:
         return future.result()
 
     def _cancel(self, future: Future[int]) -> bool:
-        """Removes the rows from the queue; returns False if they are already being appended."""
+        """Cancels a queued append. Returns False if the append has already started."""
         with self._mutex:
             queue_length = len(self._waiting)
             self._waiting = [call for call in self._waiting if call[1] is not future]
@@ -177,7 +177,10 @@ class SharedAppender:
                 self._append_batch([call])
 
     def _append_batch(self, batch: Sequence[_PendingAppend]) -> bool:
-        """Appends a batch and resolves its futures. False means retry each call separately."""
+        """Appends a batch and resolves its futures.
+
+        Returns False if the batched calls must be retried individually.
+        """
         rows = [row for call_rows, _ in batch for row in call_rows]
         try:
             offset = self._append_with_retry(rows) - len(rows)

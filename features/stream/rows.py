@@ -43,7 +43,7 @@ def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
 
 
 def unpack_row(payload: bytes, escaped: bool) -> dict[str, Any]:
-    """Deserializes a packed row. Tuples come back as lists."""
+    """Deserializes a packed row. Tuples are decoded as lists."""
     row: dict[str, Any] = orjson.loads(payload)
     return {name: _unescape(value) for name, value in row.items()} if escaped else row
 

@@ -233,7 +233,7 @@ def _to_array(values: list[Any], dtype: DType) -> pa.Array:
         return array
     earliest, latest = pc.min_max(array).as_py().values()
     if earliest is not None and (earliest < _MIN_TIMESTAMP or latest > _MAX_TIMESTAMP):
-        raise pa.ArrowInvalid("a time is outside the years 1 to 9999")
+        raise pa.ArrowInvalid("a timestamp is outside the years 1 to 9999")
     return array.cast(to_arrow("time"))
 
 

@@ -6,10 +6,10 @@
     mark    magic, the position after the last durable record, checksum
     record  CRC-32, length, appended_at, flags, the row as JSON (blanks if it was erased)
 
-The mark is moved once the records before it are on disk, so readers that stop there see only
-durable events. It is in the same file as the records, so that each sync also writes the mark of the
-previous append. After the mark on disk there are therefore at most the last acknowledged append and
-one that was not acknowledged. The checksum covers a record's offset, so records cannot swap places.
+The mark advances only after the records are synced, so readers that stop at the mark see only
+durable events. Because it shares a file with the records, each sync also persists the previous
+append's mark. The on-disk mark therefore lags by at most one acknowledged and one unacknowledged
+append. Each record's checksum includes its offset, so reordered records are detected.
 """
 
 from __future__ import annotations

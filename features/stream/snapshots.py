@@ -59,10 +59,11 @@ class _SnapshotRecord(NamedTuple):
 
 
 class Snapshots:
-    """A partition's snapshots. Their records are stored in ``marks``, by default in ``folder``.
+    """Manages a partition's checkpoint snapshots.
 
-    If two processes take a snapshot concurrently, the later offset wins. Every method raises
-    Unavailable if the storage fails.
+    The snapshot index is stored in ``marks``, which defaults to marker files in ``folder``. If two
+    processes take a snapshot concurrently, the later offset wins. Every method raises Unavailable
+    if the storage fails.
     """
 
     def __init__(
@@ -90,7 +91,7 @@ class Snapshots:
             return offset
 
     def restore(self, path: Path, offset: int) -> bool:
-        """Restores the latest intact snapshot after ``offset``, and returns whether one exists."""
+        """Restores the latest intact snapshot newer than ``offset``. Returns True on success."""
         for record in self._records():
             if record.offset <= offset:
                 break
@@ -180,12 +181,15 @@ class MarkerStore(Protocol):
         ...
 
     def keep(self, names: Collection[str], former: Collection[str]) -> None:
-        """Durably adds ``names``, then removes the entries of ``former`` not in ``names``."""
+        """Replaces the ``former`` markers with ``names``, durably adding before deleting."""
         ...
 
 
 class FolderMarkerStore(MarkerStore):
-    """Stores marks in a local folder. A missing folder reads as empty and ignores writes."""
+    """Stores marker files in a local folder.
+
+    If the folder does not exist, reads return nothing and writes are ignored.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -204,7 +208,7 @@ class FolderMarkerStore(MarkerStore):
 
 
 class ObjectMarkerStore(MarkerStore):
-    """Stores marks in object storage."""
+    """Stores marker files in object storage."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage

@@ -37,9 +37,9 @@ class StateCache:
         return states
 
     def settled(self) -> tuple[list[Cell], list[Cell]]:
-        """Returns the changed entities' packed heads and their full serialized states.
+        """Serializes the modified entities and returns (online store cells, checkpoint states).
 
-        Each state is settled as of just after its newest event.
+        Each state is first advanced to just after its newest event.
         """
         cells, states = [], []
         for key in sorted(self.touched):

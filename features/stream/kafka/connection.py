@@ -142,13 +142,15 @@ class KafkaConnection:
         return self._rejection_reason is not None
 
     def log(self, level: int, form: str, *args: object) -> None:
-        """Handles a client's log message, whose last argument describes the event."""
+        """Handles a log call from a Kafka client. The last argument is the message text."""
         text, now = _DURATION.sub("", str(args[-1])), time.monotonic()
         if _find_hint(text):
             self._rejection_reason = text
         if now - self._last_logged_at.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
             self._last_logged_at = {
-                t: at for t, at in self._last_logged_at.items() if now - at < _LOG_INTERVAL_S
+                t: logged_at
+                for t, logged_at in self._last_logged_at.items()
+                if now - logged_at < _LOG_INTERVAL_S
             }
             self._last_logged_at[text] = now
             _log.log(level, form, *args)

@@ -56,7 +56,7 @@ class TopicErasure:
         for writer in writers:
             writer.settle()  # fences off previous writers
         ends = [reader.end().offset for reader in readers]
-        with translate_kafka_errors(f"the topic {self._topic}"):
+        with translate_kafka_errors(f"topic {self._topic}"):
             topic = create_next_topic(
                 self._admin, self._log, self._topic, self._connection.deadline()
             )
@@ -67,13 +67,13 @@ class TopicErasure:
                 f"another process appended to topic {self._topic} during the erasure",
                 "Stop all writers and try again.",
             )
-        with translate_kafka_errors(f"the topic {topic}"):
+        with translate_kafka_errors(f"topic {topic}"):
             complete_topic(self._admin, topic, self._connection.deadline())
         return topic
 
     def finish(self, topic: str) -> None:
         """Removes all topics of the log except the current one."""
-        with translate_kafka_errors(f"the earlier topics of {self._log}"):
+        with translate_kafka_errors(f"a previous topic of log {self._log}"):
             retire_topics(self._admin, self._log, topic, self._connection.deadline())
 
     def _copy(

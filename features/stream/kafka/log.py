@@ -107,7 +107,7 @@ class KafkaLog(EventLog):
     def remains(self) -> tuple[str, ...]:
         """Describes how long the brokers retain the files of replaced topics."""
         return (
-            f"files of earlier topics of {self._name}: until the brokers remove them, within "
+            f"old topic files for log {self._name}: retained until the brokers delete them, within "
             "log.retention.check.interval.ms and log.segment.delete.delay.ms "
             "(six minutes by default); an offline broker removes them after it restarts",
         )

@@ -140,7 +140,10 @@ class KafkaPartition:
     def _first_since(
         self, appended_at: int, before: KafkaRecord, extent: Extent, deadline: Deadline
     ) -> KafkaRecord:
-        """Searches after ``before`` for the first event appended at or after a timestamp."""
+        """Finds the first record appended at or after a timestamp, by binary search.
+
+        ``before`` is a record known to be older.
+        """
         low, high, first = before.after, extent.high, before
         while low < high:
             middle = (low + high) // 2

@@ -32,7 +32,10 @@ class KafkaRecord(NamedTuple):
 
 
 class Extent(NamedTuple):
-    """The first retained position, and the position after the last committed event."""
+    """A partition's readable range of Kafka positions, from first retained to last committed.
+
+    The upper bound is exclusive.
+    """
 
     low: int
     high: int
@@ -58,7 +61,7 @@ class SharedConsumer:
         return self._consumer
 
     def close(self) -> None:
-        """Closes the consumer; a later read opens a new one."""
+        """Closes the consumer. It is reopened on the next read."""
         with self.lock:
             if self._consumer is not None:
                 self._consumer.close()
@@ -176,9 +179,9 @@ class PartitionReader:
         """Decodes a message, or returns None for an end-of-partition or error message."""
         error, position = message.error(), message.offset() or 0
         if error is None:
-            where = f"event at position {position} of {self.name}"
+            location = f"event at position {position} of {self.name}"
             key, payload = _bytes_or_empty(message.key()), _bytes_or_empty(message.value())
-            record = KafkaRecord(position, key, read_frame(key, payload, where), payload)
+            record = KafkaRecord(position, key, read_frame(key, payload, location), payload)
             self._position = record.after
             return record
         if error.code() == KafkaError._PARTITION_EOF:

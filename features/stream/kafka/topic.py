@@ -128,13 +128,16 @@ def _wait_for_results(
     ignore_code: int | None = None,
     timeout_reason: str = "the request timed out",
 ) -> list[Any]:
-    """Waits for results, ignoring ``ignore_code``. A timeout reports ``timeout_reason``."""
+    """Waits for Kafka admin futures, ignoring errors with the code ``ignore_code``.
+
+    On timeout, raises Unavailable with ``timeout_reason``.
+    """
     results = []
     for future in futures.values():
         try:
             results.append(future.result(deadline.left))
         except TimeoutError:
-            raise unavailable(f"the topic {topic}", timeout_reason) from None
+            raise unavailable(f"topic {topic}", timeout_reason) from None
         except KafkaException as error:
             if error.args[0].code() != ignore_code:
                 raise
@@ -149,7 +152,7 @@ def open_topic(
     Raises Conflict if its partition count differs or its settings could delete every event.
     """
     deadline = connection.deadline()
-    with translate_kafka_errors(f"the topic {log}"):
+    with translate_kafka_errors(f"topic {log}"):
         admin = _connect_admin(connection, deadline)
         topic = current_topic(admin, log, deadline)
         if not _count_partitions(admin, topic, deadline):
@@ -186,9 +189,9 @@ def _connect_admin(connection: KafkaConnection, deadline: Deadline) -> AdminClie
 
 
 def remove_topic(connection: KafkaConnection, topic: str) -> None:
-    """Removes a topic with all of its events."""
+    """Deletes a topic and all its events."""
     deadline = connection.deadline()
-    with translate_kafka_errors(f"the topic {topic}"):
+    with translate_kafka_errors(f"topic {topic}"):
         admin = AdminClient(connection.settings())
         futures = admin.delete_topics([topic], operation_timeout=deadline.left)
         _wait_for_results(futures, topic, deadline, timeout_reason="topic deletion timed out")
@@ -206,7 +209,7 @@ def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadlin
     """Waits for a new topic's partitions to become visible, and returns their count."""
     while (count := _count_partitions(admin, topic, deadline)) < min_count:
         if deadline.is_over:
-            raise unavailable(f"the topic {topic}", _CREATE_TIMEOUT_REASON)
+            raise unavailable(f"topic {topic}", _CREATE_TIMEOUT_REASON)
         admin.poll(0.02)
     return count
 
@@ -226,7 +229,7 @@ def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
 
 def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None:
     config = _fetch_config(
-        admin, topic, deadline, timeout_reason="could not read its configuration"
+        admin, topic, deadline, timeout_reason="could not read the topic configuration"
     )
     actual = {name: config[name].value for name in _REQUIRED_CONFIG}
     unsafe_settings = [

@@ -86,8 +86,10 @@ class StreamErasure:
                     frame, row = _decode_entry(stream, entry)
                     fields: dict[Any, Any] = entry[1]
                     if frame.offset in offsets_to_erase:
-                        ((blank, row),) = reencode_frames([erased_frame(frame)], new_append_id())
-                        fields = {b"frame": blank, b"row": row}
+                        ((tombstone, row),) = reencode_frames(
+                            [erased_frame(frame)], new_append_id()
+                        )
+                        fields = {b"frame": tombstone, b"row": row}
                     pipe.xadd(copy_key, fields, id=entry[0])
                 pipe.execute()
 

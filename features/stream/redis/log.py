@@ -167,7 +167,7 @@ class RedisLog(EventLog):
 
     def remains(self) -> tuple[str, ...]:
         """Describes the replicas and backups that may still hold erased data."""
-        return ("replicas and backups of Redis: until they are replaced by new ones",)
+        return ("Redis replicas and backups: erased data remains until they are overwritten",)
 
     def end(self, partition: int) -> int:
         check_partition(partition, self.partitions)
@@ -189,7 +189,7 @@ class RedisLog(EventLog):
             )
 
     def close(self) -> None:
-        """Closes the connections; a later call opens new ones."""
+        """Closes the Redis connections. They are reopened on next use."""
         self._servers.close()
 
     def _append(self, partition: int, rows: Sequence[PackedRow]) -> int:
@@ -233,10 +233,10 @@ class RedisLog(EventLog):
         with redis.pipeline(transaction=False) as pipeline:
             self._script(keys=keys, args=arguments, client=pipeline)
             pipeline.wait(self._replicas, self._wait_ms)
-            reply, copies = pipeline.execute()
-        if reply[0] == 1 and copies < self._replicas:
+            reply, acks = pipeline.execute()
+        if reply[0] == 1 and acks < self._replicas:
             raise Unavailable(
-                f"an append to {self._name} reached {copies} replicas, but needs {self._replicas}",
+                f"an append to {self._name} reached {acks} replicas, but needs {self._replicas}",
                 "Check the replicas. The events are in the log, but may be lost on failover.",
             )
         return reply
@@ -293,11 +293,11 @@ class RedisLog(EventLog):
             raise partition_count_error(self._name, (count or b"no").decode(), partitions)
 
     def _at(self, partition: int, work: Callable[[Any], Any]) -> Any:
-        """Calls ``work`` with the server that owns the partition."""
+        """Calls ``work`` with a client for the Redis server that owns the partition."""
         return self._servers.at(self._stream(partition), work)
 
     def _first(self, partition: int) -> Any:
-        """Returns a list with the first retained entry, if any."""
+        """Fetches a partition's oldest stream entry, as a list with zero or one element."""
         stream = self._stream(partition)
         return self._at(partition, lambda redis: redis.xrange(stream, count=1))
 

@@ -92,7 +92,7 @@ class RedisServers:
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
     def close(self) -> None:
-        """Closes all connections; a later call opens new ones."""
+        """Closes all connections. They are reopened on next use."""
         self.any.close()
         if self._cluster is not None:
             self._cluster.disconnect_connection_pools()
@@ -103,7 +103,7 @@ class RedisServers:
 
 
 def check_durable(server: Any, url: str) -> None:
-    """Raises Conflict if the server acknowledges writes before fsync, or may evict them.
+    """Raises Conflict if Redis acknowledges writes before fsync or may evict keys.
 
     Managed servers often hide their configuration. Settings that cannot be verified are logged
     once, with their required values.

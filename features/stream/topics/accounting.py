@@ -37,7 +37,7 @@ class MessageAccounting:
         self._conversion, self._history, self._source = conversion, history, history.source
 
     def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
-        """Converts each message to rows. A dead letter becomes a single row with a PROBLEM."""
+        """Converts each message to rows. An invalid message yields one row with an error field."""
         rows_by_message, source = self._conversion(messages), self._source
         has_limits = source.lateness is not None or source.available_at != APPENDED
         # The two images of an update are judged separately later, and cannot be replayed alone.
@@ -53,7 +53,11 @@ class MessageAccounting:
         return rows_by_message
 
     def take(self, messages: Sequence[Message], progress: FeedProgress) -> FeedBatch:
-        """Converts messages to a batch and advances ``progress``, up to any blocking message."""
+        """Converts messages to a batch and advances ``progress``.
+
+        Stops early if a partition was rewound, dead letters must be replayed first, or too many
+        consecutive messages are malformed.
+        """
         batch, counts, last_messages = FeedBatch(), progress.counts, dict[int, Message]()
         rows_by_message = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
@@ -110,8 +114,9 @@ class MessageAccounting:
         cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
         if cursor.late == MOST_MISFITS:
             progress.notices["late"] = (
-                f"{MOST_MISFITS} messages in a row were late and became dead letters. To include "
-                f"them, raise lateness= and run `tondo features replay {self._source.name}`."
+                f"{MOST_MISFITS} consecutive messages were late and became dead letters. "
+                "To include them, increase lateness= and "
+                f"run `tondo features replay {self._source.name}`."
             )
         if PROBLEM in row:
             row[MESSAGE] = self._history.letters.describe(message, counts.next_letter)
@@ -133,7 +138,7 @@ class MessageAccounting:
             progress.notices.setdefault(
                 "snapshot",
                 f"Debezium started another snapshot at offset {message.offset} of partition "
-                f"{message.partition}, so any rows sent before count twice. If that affects "
+                f"{message.partition}, so previously sent rows count twice. If that affects "
                 "your features, take a snapshot into a new topic, and read it into a new table.",
             )
         cursor.is_in_snapshot = stage != "last"
@@ -148,7 +153,7 @@ class MessageAccounting:
             raise Stopped(
                 f"{MOST_MISFITS} messages in a row do not match {name}, and neither does offset "
                 f"{message.offset} of partition {message.partition}: {reason}",
-                "Fix the source and apply it to retry them. To store them as dead letters "
+                "Fix and apply the source to retry these messages. To store them as dead letters "
                 f"instead, run `tondo features resume {name}`.",
             )
         if not cursor.misfits:
@@ -156,7 +161,10 @@ class MessageAccounting:
         cursor.misfits += 1
 
     def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
-        """Marks the rows that the worker would reject, while their messages are still in memory."""
+        """Flags rows that the stream processor would reject.
+
+        This runs in the feed because the original Kafka messages are still available there.
+        """
         if not rows:
             return
         block = self._history.screen([Event(n, at, row) for n, (row, at) in enumerate(rows)])

@@ -90,7 +90,9 @@ class ChangeUnpacker:
             and before
             and self._is_only_key(change, before, defaults, keys)
         ):
-            problem = InvalidValue("the old row seems to have only its key", REPLICA_IDENTITY_HINT)
+            problem = InvalidValue(
+                "the old row appears to contain only key columns", REPLICA_IDENTITY_HINT
+            )
         if problem:
             return [metadata | (row or {}) for row in (before, after)], problem
         if self._before_image_column is None:
@@ -111,7 +113,7 @@ class ChangeUnpacker:
             return ([] if is_delete else [row]), None
         if self._before_image_column not in row and (is_delete or row.get("__op") == "u"):
             hint = "Remove the ExtractNewRecordState transform."
-            return [row], InvalidValue("before_image needs the whole change event", hint)
+            return [row], InvalidValue("before_image requires the full change event", hint)
         return [row], None
 
     def _detect_missing_row(
@@ -119,7 +121,7 @@ class ChangeUnpacker:
     ) -> InvalidValue | None:
         operation = change["op"]
         if operation == "t":
-            hint = "Features still include its rows. Use DELETE instead, or reload the source."
+            hint = "Features still include the removed rows. Use DELETE, or reload the source."
             return InvalidValue("the table was truncated", hint)
         if self._before_image_column and before is None and operation in ("u", "d"):
             hint = _BEFORE_HINTS.get(connector_of(change), REPLICA_IDENTITY_HINT)
@@ -160,7 +162,7 @@ def _parse_image(row: Any) -> Row | None:
         row = parse_json(row.encode()) if row else None
     if row is None or isinstance(row, dict):
         return row
-    raise ValueError(f"the changed row is a {type(row).__name__}, not an object")
+    raise ValueError(f"the changed row must be an object, got {type(row).__name__}")
 
 
 def _with_units(metadata: Row) -> Row:

@@ -63,7 +63,7 @@ class ColumnReader:
         }
 
     def __call__(self, rows: list[Row]) -> list[Any]:
-        """Returns each row's value in the log's representation, or ``InvalidValue``."""
+        """Extracts and converts the column from each row. Failures become ``InvalidValue``."""
         values = values_of(rows, self._name)
         if self._name.endswith(".$date"):
             values = [{"$date": value} for value in values]
@@ -94,8 +94,8 @@ class ColumnReader:
             return values
         if "<" in dtype:
             return self._read_nested(dtype, values)
-        if simplify := _find_converter(dtype, kind):
-            return self._read(dtype, [_try_convert(simplify, value, dtype) for value in values])
+        if converter := _find_converter(dtype, kind):
+            return self._read(dtype, [_try_convert(converter, value, dtype) for value in values])
         if dtype == "time":
             return self._times.read(kind, values)
         return cast_values(self._column, values, dtype)
@@ -135,7 +135,7 @@ def _reject_base64(value: Any) -> Any:
     # Very few decimals encode to digits only, and nearby values would stop the stream anyway.
     if isinstance(value, str) and _BASE64.fullmatch(value) and not value.isdecimal():
         return InvalidValue(
-            f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT
+            f"{value!r} may be a base64-encoded decimal with an unknown scale", _DECIMAL_HINT
         )
     return value
 
@@ -148,14 +148,14 @@ def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any
 
 
 def _find_converter(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
-    """Returns a function that converts ``kind`` one step toward ``dtype``, or None."""
-    if simplify := _CONVERTERS_BY_TARGET.get((kind, dtype)) or _DEFAULT_CONVERTERS.get(kind):
-        return simplify
+    """Returns the next conversion step from Python type ``kind`` to ``dtype``, or None."""
+    if converter := _CONVERTERS_BY_TARGET.get((kind, dtype)) or _DEFAULT_CONVERTERS.get(kind):
+        return converter
     if dtype == "time":
         return None
     if kind is logical.ProtobufTimestamp or (issubclass(kind, logical.Ticks) and dtype == "str"):
         return lambda _: InvalidValue(
-            f"expected {dtype}, got a time", "Declare the column as datetime."
+            f"expected {dtype}, got a timestamp", "Declare the column as datetime."
         )
     if kind is logical.LocalText:
         return str
@@ -181,7 +181,7 @@ def _unwrap_record(value: Row) -> Any:
         return extended_json.unwrap(value)
     if isinstance(value["value"], bytes):  # Debezium's NUMERIC without a declared scale
         return scaled_decimal(value["value"], value["scale"])
-    return InvalidValue(f"{value!r} may be a decimal in base64", _DECIMAL_HINT)
+    return InvalidValue(f"{value!r} may be a base64-encoded decimal", _DECIMAL_HINT)
 
 
 def _decimal_to_int(number: Decimal) -> int:

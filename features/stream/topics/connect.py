@@ -62,14 +62,14 @@ def json_schema_parser(schema: str) -> Parse:
     return lambda text: (_apply_label(label, parse_json(text)), encoding)
 
 
-def _from_json_schema(root: Any, schema: Any, followed: tuple[str, ...] = ()) -> _Schema:
+def _from_json_schema(root: Any, schema: Any, visited_refs: tuple[str, ...] = ()) -> _Schema:
     """Converts a JSON Schema to a Kafka Connect schema, expanding recursive references once."""
     if not isinstance(schema, dict):
         return {}
-    convert = partial(_from_json_schema, root, followed=followed)
-    if (path := schema.get("$ref", "")).startswith("#/") and path not in followed:
+    convert = partial(_from_json_schema, root, visited_refs=visited_refs)
+    if (path := schema.get("$ref", "")).startswith("#/") and path not in visited_refs:
         target = reduce(lambda part, name: dict(part).get(name, {}), path.split("/")[1:], root)
-        return _from_json_schema(root, target, (*followed, path))
+        return _from_json_schema(root, target, (*visited_refs, path))
     for keyword in ("oneOf", "anyOf", "allOf"):
         branches = [branch for branch in schema.get(keyword, ()) if branch.get("type") != "null"]
         if len(branches) == 1:

@@ -93,7 +93,7 @@ class MessageConverter:
             if value is None:
                 return [], None, None
             if not isinstance(value, dict):
-                raise BadInput(f"the value is a {type(value).__name__}, not an object")
+                raise BadInput(f"the message value must be an object, got {type(value).__name__}")
             if "__deleted" in value or "__op" in value:
                 rows, problem = self._changes.flat_rows(value)
                 return rows, None, problem

@@ -21,7 +21,7 @@ _MAX_TIMESTAMP = 253_402_300_799_999_999
 
 
 class DeadLetters:
-    """The dead letters from one log partition's feed, numbered from 0."""
+    """Encodes and loads one feed's dead letters, which have sequence numbers starting at 0."""
 
     def __init__(self, source: Source, partition: int, lake: Lake) -> None:
         self._lake, self._table = lake, dead_letter_name(source)
@@ -44,7 +44,10 @@ class DeadLetters:
         }
 
     def pages(self, first: int, replayed: str = "") -> Iterator[dict[int, Message]]:
-        """Yields pages of messages by number, starting at ``first`` and skipping ``replayed``."""
+        """Yields pages of dead-lettered messages, keyed by sequence number.
+
+        Starts at number ``first`` and skips the messages set in the ``replayed`` bitmap.
+        """
         if self._table not in self._lake.tables():
             return
         if columns.NUMBER not in self._lake.describe(self._table).schema.names:

@@ -126,9 +126,7 @@ class TopicFeed:
             not first
             and (missing_count := self._progress.counts.dead_letters - reasons.total()) > 0
         ):
-            reasons["erased, expired, or among the dead letters of an earlier table"] = (
-                missing_count
-            )
+            reasons["erased, expired, or stored in a previous dead-letter table"] = missing_count
         return {
             "replayed": self._progress.counts.replayed - replayed_before,
             "left": self._progress.counts.dead_letters,
@@ -150,8 +148,8 @@ class TopicFeed:
             if cursor.misfits >= MOST_MISFITS and not start:
                 cursor.misfits, cursor.tolerated_until = 0, ends[partition][1]
                 actions.append(
-                    f"partition {partition} stores invalid messages as dead letters before offset "
-                    f"{cursor.tolerated_until}"
+                    f"partition {partition} will store invalid messages as dead letters "
+                    f"until offset {cursor.tolerated_until}"
                 )
         if not start:
             actions += [f"acknowledged that {text}" for text in progress.notices.values()]

@@ -42,7 +42,7 @@ class TopicHistory:
         self._mark = history_mark(source, partition)
 
     def progress(self) -> FeedProgress:
-        """Loads the stored progress, counting dead letters written by an interrupted ``add``."""
+        """Loads the backfill progress, including dead letters from an interrupted commit."""
         progress = read_progress(self._lake, self.source, self._mark)
         if progress.has_history or not progress.topic:
             return progress
@@ -79,7 +79,7 @@ class TopicHistory:
 
         ``times`` contains each row's message timestamp in UTC µs.
         """
-        mark = orjson.dumps(to.to_data())
+        progress_json = orjson.dumps(to.to_data())
         self._lake.create(source_table(self.source))
         accepted: Any = []
         if rows:
@@ -88,10 +88,10 @@ class TopicHistory:
             letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
             if letters.num_rows:
                 self._lake.create(letter_table(self.source))
-                digest = f"{self._mark}.{sha256(mark).hexdigest()}"
+                digest = f"{self._mark}.{sha256(progress_json).hexdigest()}"
                 store_dead_letters(self._lake, self.source, [letters], digest)
             accepted = [block.accepted.drop_columns([PARTITION, OFFSET])]
-        self._lake.append(self.source.table, accepted, summary={self._mark: mark.decode()})
+        self._lake.append(self.source.table, accepted, summary={self._mark: progress_json.decode()})
 
     def known_at(self, row: Mapping[str, Any], appended_at: int) -> int:
         """Returns when a row became available: its declared time, or else its append time."""
@@ -126,7 +126,7 @@ def history_mark(source: Source, partition: int) -> str:
 
 
 def read_progress(lake: Lake, source: Source, mark: str) -> FeedProgress:
-    """Loads the progress stored under a mark, or empty progress if there is none."""
+    """Loads backfill progress from the table summary key ``mark``, defaulting to empty."""
     if source.table not in lake.tables():
         return FeedProgress()
     stored = lake.describe(source.table).summary.get(mark)

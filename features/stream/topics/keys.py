@@ -17,7 +17,7 @@ from tondo.features.stream.topics.logical import InvalidValue, Long
 _HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
 _STRING_READER = ColumnReader("key", "str", Format(), None)
 _UNDECODABLE_KEY = InvalidValue(
-    "the key is neither UTF-8 text nor written with a known schema",
+    "the message key must be UTF-8 text or encoded with a known schema",
     "Check stream.registry_url, or use a field from the message value instead.",
 )
 

@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 @dataclass(frozen=True, slots=True)
 class Encoding:
-    """Describes the database column information that a message format preserves.
+    """Describes which database column types and defaults survive a message format.
 
     ``settings`` is a hint for configuring the connector to preserve types, or empty if it already
     does. ``defaults`` contains the known column defaults.

@@ -17,7 +17,7 @@ OffsetRanges = Mapping[int, tuple[int, int]]
 
 
 class Stopped(BadInput):
-    """The stream is blocked until its source is updated or an operator resumes it."""
+    """Raised when a stream is blocked until its source is updated or an operator resumes it."""
 
 
 def signature(message: Message) -> list[int]:
@@ -25,9 +25,9 @@ def signature(message: Message) -> list[int]:
     return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
 
 
-def reconcile_offsets(progress: FeedProgress, ends: OffsetRanges) -> None:
+def reconcile_offsets(progress: FeedProgress, offset_ranges: OffsetRanges) -> None:
     """Reconciles ``progress`` with the topic, recording new partitions, gaps and rewinds."""
-    for partition, (first, end) in ends.items():
+    for partition, (first, end) in offset_ranges.items():
         is_added = 0 < progress.partitions <= partition
         cursor = progress.cursors.setdefault(partition, Cursor(0 if is_added else first))
         # In the history each change is a commit to the lake, so only a doubled backlog counts.
@@ -44,7 +44,7 @@ def reconcile_offsets(progress: FeedProgress, ends: OffsetRanges) -> None:
 
 
 def detect_other_copies(source: Source, progress: FeedProgress, copies: dict[str, int]) -> None:
-    """Records whether another stream has since copied this topic into the same table."""
+    """Records in ``progress`` whether another stream has copied this topic to the same table."""
     previous = progress.other_copies
     if previous is None:  # an earlier release did not record them
         previous = copies if progress.topic else {}
@@ -60,18 +60,19 @@ def require_continuity(source: Source, progress: FeedProgress, topic: str) -> No
     command = f"tondo features resume {source.name} --from"
     if progress.copied_by:
         raise Stopped(
-            f"{source.table} already has this topic's messages, from the source "
-            f"{progress.copied_by}, and they would count twice",
-            f"Keep that name, or use a new table. Or, once {progress.copied_by} is deleted, run "
+            f"{source.table} already contains this topic's messages from source "
+            f"{progress.copied_by}, so reading them again would create duplicates",
+            "Keep the original source name, or use a new table. "
+            f"Alternatively, delete {progress.copied_by} and run "
             f"`{command} 0:OFFSET,1:OFFSET…` with the offsets of its consumer group, or skip all "
             f"unread messages with `--from {LATEST}`.",
         )
     if progress.topic != topic:
         raise Stopped(
-            f"{source.topic} is not the topic that was read before: it was recreated or replaced, "
+            f"topic {source.topic} was recreated or replaced since it was last read, "
             "and any unread messages in the old topic are lost",
-            f"If all its messages are new, run `{command} {EARLIEST}`. If they are copies of "
-            f"earlier ones, run `{command} {LATEST}`.",
+            f"If the topic contains only new messages, run `{command} {EARLIEST}`. If it contains "
+            f"copies of earlier messages, run `{command} {LATEST}`.",
         )
     rewound = {number: each.rewound for number, each in progress.cursors.items() if each.rewound}
     if rewound:
@@ -85,7 +86,7 @@ def require_continuity(source: Source, progress: FeedProgress, topic: str) -> No
 
 
 def reset_offsets(
-    source: Source, progress: FeedProgress, topic: str, ends: OffsetRanges, start: str
+    source: Source, progress: FeedProgress, topic: str, offset_ranges: OffsetRanges, start: str
 ) -> list[str]:
     """Resets invalid positions to ``start`` and returns a description of each change.
 
@@ -97,19 +98,19 @@ def reset_offsets(
     )
     old_positions, is_takeover = progress.positions, bool(progress.copied_by)
     if is_new:
-        _switch_topic(progress, topic, ends, is_all_new=start == EARLIEST)
-    moves = []
+        _switch_topic(progress, topic, offset_ranges, is_all_new=start == EARLIEST)
+    actions = []
     for partition in [p for p, cursor in progress.cursors.items() if is_new or cursor.rewound]:
-        first, end = ends[partition]
+        first, end = offset_ranges[partition]
         offset = {EARLIEST: first, LATEST: end}.get(start, explicit_offsets.get(partition, -1))
         if not first <= offset <= end:
             raise BadInput(
-                f"partition {partition} needs an offset from {first} to {end}",
+                f"the offset for partition {partition} must be between {first} and {end}",
                 f"Add {partition}:OFFSET to --from, with the offset of its first new message.",
             )
         if start == EARLIEST and not (is_new or source.id_columns):
             raise BadInput(
-                f"{source.name} has no event_id, so messages that are read again would count twice",
+                f"source {source.name} has no event_id, so rereading would create duplicates",
                 f"If the partition has only new messages, use --from {partition}:{first}.",
             )
         ids = set(source.id_columns) - {"kafka.partition", "kafka.key"}
@@ -121,23 +122,25 @@ def reset_offsets(
         if not (is_takeover and explicit_offsets):  # the other source has read what comes before
             _skip_to(offset, progress.cursors[partition], progress)
         progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
-        moves.append(f"partition {partition} continues at offset {offset}")
-    return moves or (["switched to the new topic"] if is_new else [])
+        actions.append(f"partition {partition} continues at offset {offset}")
+    return actions or (["switched to the new topic"] if is_new else [])
 
 
 def _switch_topic(
-    progress: FeedProgress, topic: str, ends: OffsetRanges, *, is_all_new: bool
+    progress: FeedProgress, topic: str, offset_ranges: OffsetRanges, *, is_all_new: bool
 ) -> None:
     """Resets the progress to the start of a new topic, and records any lost messages."""
     lost_count = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
     if lost_count and progress.topic != topic:
         progress.counts.unread += lost_count
         progress.notices["old topic"] = (
-            f"at least {lost_count:,} offsets of the old topic were not read."
+            f"at least {lost_count:,} offsets in the old topic were never read."
         )
     progress.topic, progress.copied_by = topic, ""
-    progress.cursors = {p: Cursor(0 if is_all_new else first) for p, (first, _) in ends.items()}
-    reconcile_offsets(progress, ends)
+    progress.cursors = {
+        p: Cursor(0 if is_all_new else first) for p, (first, _) in offset_ranges.items()
+    }
+    reconcile_offsets(progress, offset_ranges)
 
 
 def parse_offsets(start: str) -> dict[int, int]:

@@ -108,7 +108,9 @@ class FeedProgress:
             cursors = {int(name): Cursor(at) for name, at in data["next"].items() if at}
             return cls(data["topic"], cursors, data.get("whole", True))
         if version != _FORMAT:
-            raise DamagedData(f"the topic position has unknown format {version}", "Upgrade Tondo.")
+            raise DamagedData(
+                f"the stored topic position has unknown format version {version}", "Upgrade Tondo."
+            )
         fields["cursors"] = {int(name): Cursor(**each) for name, each in data["cursors"].items()}
         fields["counts"] = MessageCounts(**data["counts"])
         return cls(**fields)

@@ -23,7 +23,10 @@ _ENCODING = Encoding("Set time.precision.mode=connect.")
 
 
 def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
-    """Builds a parser from base64 descriptors of a schema and its ``references``, by path."""
+    """Builds a message parser from a base64-encoded Protobuf descriptor.
+
+    ``references`` maps import paths to their base64-encoded descriptors.
+    """
     pool = descriptor_pool.DescriptorPool()
     file = _add_proto_file(pool, _MAIN, {**references, _MAIN: text}, set())
 

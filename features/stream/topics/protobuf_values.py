@@ -28,7 +28,7 @@ from tondo.features.stream.topics.logical import (
 ValueReader = Callable[[Any], Any]
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  a local time
 _NULL_OR_ZERO = InvalidValue(
-    "this Protobuf schema cannot tell NULL from 0, false or an empty string",
+    "this Protobuf schema cannot distinguish NULL from 0, false or an empty string",
     "Set value.converter.optional.for.nullables=true.",
 )
 

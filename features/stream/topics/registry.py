@@ -59,7 +59,7 @@ class Registry:
             schema_format = "serialized"
             schema = self._get(schema_id, schema_format)
         if not isinstance(schema.schema_str, str):
-            raise ValueError("the response has no schema")
+            raise ValueError("the registry response contains no schema")
         references: dict[str, str] = {}
         if schema.schema_type != "JSON":
             self._collect(schema, schema_format, references)

@@ -35,16 +35,18 @@ _MAGNITUDE_THRESHOLDS = sorted(
 _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
 """The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
 _AMBIGUOUS_YEAR = InvalidValue(
-    "the number may be a time in 1978 or in 9999", "Set the unit with times=."
+    "ambiguous timestamp: the year could be 1978 or 9999", "Set the unit with times=."
 )
 _EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
 """The range that results from misreading day counts, or from assuming too small a unit."""
 _MAX_DAYS = 100_000
 _DAYS_HINT = (
-    "If it is a Kafka Connect date, set value.converter.schemas.enable=true. Otherwise "
+    "For a Kafka Connect date, set value.converter.schemas.enable=true. Otherwise "
     "send ISO 8601, or set the unit with times=."
 )
-_OUT_OF_RANGE = InvalidValue("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
+_OUT_OF_RANGE = InvalidValue(
+    "the timestamp is outside the years 1 to 9999", "Use null or 9999-12-31."
+)
 
 
 class TimeColumn:
@@ -61,7 +63,8 @@ class TimeColumn:
             return self._convert_ticks(kind, values)
         if kind is Span:
             error = InvalidValue(
-                "the value is a duration or a time of day", "Declare the column as int."
+                "expected a timestamp, got a duration or a time of day",
+                "Declare the column as int.",
             )
             return [error] * len(values)
         if kind is LocalText:
@@ -108,21 +111,26 @@ class TimeColumn:
         ]
 
     def _check_database_time(self, number: float, time: Any, hint: str) -> Any:
-        """Returns the inferred time for an untyped database number, unless it is ambiguous."""
+        """Validates a timestamp inferred from an untyped database number.
+
+        Returns ``InvalidValue`` if the unit or time zone is ambiguous.
+        """
         is_compact_date = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
         if self._zone != "UTC" and not is_compact_date:
-            return InvalidValue(f"{number} may be a local time or UTC", hint)
+            return InvalidValue(f"ambiguous timestamp: {number} may be a local time or UTC", hint)
         is_early = type(time) is int and time in _EARLY_1970
         if type(time) is InvalidValue or is_early or abs(number) <= _LAST_SERIAL:
-            return InvalidValue(f"{number} may be days, milliseconds or microseconds", hint)
+            return InvalidValue(
+                f"ambiguous timestamp: {number} may be days, milliseconds or microseconds", hint
+            )
         return time
 
     def _check_small_number(self, number: float, time: Any) -> Any:
-        """Returns the inferred time, unless the number may be a count of days since 1970."""
+        """Returns the inferred timestamp, or ``InvalidValue`` if the number may be epoch days."""
         format = self._column.format
         if type(time) is not InvalidValue and (format.unit or format.dates not in ORDERS):
             return time
-        return InvalidValue(f"{number} may be days since 1970", _DAYS_HINT)
+        return InvalidValue(f"ambiguous timestamp: {number} may be days since 1970", _DAYS_HINT)
 
     def _infer_timestamps(self, numbers: list[Any]) -> list[Any]:
         column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
