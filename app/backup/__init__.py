@@ -1,1 +1,1 @@
-"""Online backup and restore of a home."""
+"""Backs up the Tondo home directory while the platform runs, and restores it."""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class TransferTarget(StrEnum):
-    """The destination of a transfer."""
+    """The destination for ``tondo transfer``: external servers or the local home."""
 
     servers = "servers"
     home = "home"
@@ -37,7 +37,7 @@ def backup(
         str, typer.Argument(help="The backup folder: a local path or a URL such as s3://…")
     ],
     keep: Annotated[
-        int | None, typer.Option("--keep", min=1, help="Keep only this many of the latest backups.")
+        int | None, typer.Option("--keep", min=1, help="Number of most recent backups to retain.")
     ] = None,
 ) -> None:
     """Back up all platform data. The platform can keep running.
@@ -56,12 +56,12 @@ def backup(
             result = back_up_to_storage(platform(), folder, keep, advance)
         else:
             result = back_up(platform(), to_local_path(folder), keep, advance)
-    size = f"{result.bytes / 1e6:,.1f} MB, {result.new_bytes / 1e6:,.1f} MB of them new"
+    size = f"{result.bytes / 1e6:,.1f} MB ({result.new_bytes / 1e6:,.1f} MB new)"
     say(f"{result.place}: {format_count(result.files, 'file')}, {size}")
     for location in result.elsewhere:
-        note(f"not in the backup: {location}")
+        note(f"not included in the backup: {location}")
     for problem in result.damaged:
-        note(f"damaged before the backup: {problem}")
+        note(f"data was already damaged before the backup: {problem}")
     if result.damaged:
         raise typer.Exit(1)
 
@@ -105,8 +105,8 @@ def restore(
     note(f"restored the home to its state at {result.record.at}; next: tondo up")
     if result.former is not None:
         note(f"moved the previous home to {result.former}; delete it when you no longer need it")
-    for external in result.record.elsewhere:
-        note(f"not in the backup: {external}")
+    for external_store in result.record.elsewhere:
+        note(f"not included in the backup: {external_store}")
 
 
 def _absolute_location(location: str) -> str:

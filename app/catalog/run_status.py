@@ -51,7 +51,7 @@ def final_status(run: StoredResource, phase: str, message: str, now: int, **deta
 
 def _with_log_hint(status: Status, run: Resource) -> Status:
     """Sets a run's operator message to the ``ray job logs`` command for its job."""
-    log_hint = f"its log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
+    log_hint = f"job log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
     conditions = status.conditions
     updated_conditions = (
         replace(each, operator_message=log_hint) if each.type == "Done" else each
@@ -73,14 +73,14 @@ def has_active_run(catalog: Catalog, version: ModelVersion) -> bool:
 
 
 def gate_failure(catalog: Catalog, version: ModelVersion) -> str:
-    """Returns why gates blocked a local or imported version, or "" if they did not."""
+    """Returns the reason a model version failed its gates, or "" if it was not blocked."""
     if version.lineage.origin:
         return str(version.lineage.origin.get("held", ""))
     run = catalog.find("Run", version.lineage.run_id)
     if run is None:
         events = catalog.events("Run", version.lineage.run_id) if version.lineage.run_id else ()
         is_deleted = any(event.action == "delete" for event in events)
-        return "the training run that stored the gate results was deleted" if is_deleted else ""
+        return "gate results are unavailable: the training run was deleted" if is_deleted else ""
     if run.status.phase in (FAILED, CANCELLED):
         return "the training run ended before the gate results were recorded"
     return str(run.status.detail.get("held", ""))

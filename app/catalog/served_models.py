@@ -20,7 +20,8 @@ def policies_of(
 ) -> tuple[ServingPolicy, ...]:
     """Returns the serving policies of models with non-default settings, sorted by name.
 
-    Models ``waiting`` for a version are included too, so that replicas know they exist.
+    ``waiting`` lists models that have no version to serve yet. They are always included, so that
+    replicas know they exist.
     """
     resources = list(resources)
     projects = projects_in(resources)
@@ -56,7 +57,7 @@ def falls_back_on(other: Resource, resource: Resource) -> bool:
 def deployment_of(
     model: str, deployments: Iterable[StoredResource]
 ) -> tuple[StoredResource, DeploymentSpec]:
-    """Returns the deployment that serves a model. Raises NotFound, suggesting similar names."""
+    """Returns the deployment that serves a model, or raises NotFound with similar names."""
     stored = {each.resource.name: each for each in deployments}
     by_model = deployed_models(each.resource for each in stored.values())
     if model not in by_model:

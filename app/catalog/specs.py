@@ -41,7 +41,7 @@ _VERSION = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
 
 
 def _parse_string(parse: Callable[[str], int], value: Any) -> Any:
-    """Parses a string and returns other values unchanged.
+    """Applies ``parse`` to a string value; returns values of other types unchanged.
 
     Error hints are appended to the message, because Pydantic would otherwise drop them.
     """
@@ -52,7 +52,7 @@ def _parse_string(parse: Callable[[str], int], value: Any) -> Any:
 
 
 def read_duration(value: Any) -> Any:
-    """Parses a duration such as ``90s`` or ``7d`` into µs. Numbers are already µs."""
+    """Parses a duration such as ``90s`` or ``7d`` into µs. Bare numbers are treated as µs."""
     return _parse_string(read_duration_or_zero, value)
 
 
@@ -71,7 +71,7 @@ def read_version(value: Any) -> Any:
 
 
 def reference_of(version: int | str) -> int | str:
-    """Returns a version as an integer, or as an alias without its ``@``."""
+    """Parses a version reference into a version number or an alias name (without ``@``)."""
     text = str(version).removeprefix("@")
     return int(text) if text.isdecimal() else text
 
@@ -100,7 +100,9 @@ def _string_validator(check: Callable[[str], object]) -> AfterValidator:
 
 def _require_at_least_one_day(length: int) -> int:
     if length < DAY:
-        raise Refused(f"{duration(length)} is less than a day", "Specify days, such as 365d.")
+        raise Refused(
+            f"must be at least one day, got {duration(length)}", "Use a duration such as 365d."
+        )
     return length
 
 
@@ -151,11 +153,13 @@ Member = Annotated[str, Field(pattern=r"^\S(.{0,198}\S)?$")]
 
 
 class ProjectSpec(Spec):
-    """A project's owner, importance (tier) and SLOs.
+    """A project's owner, criticality tier and SLOs.
 
-    ``members`` assigns roles for the control API. ``shared`` lists the names or patterns of
-    resources that everyone may read. Prediction logs are retained for ``keep_predictions``, or
-    forever by default. ``retention`` has no effect.
+    Attributes:
+        members: The control API role of each member.
+        shared: Names or patterns of the resources that all users may read.
+        keep_predictions: The retention period for prediction logs. Unlimited by default.
+        retention: Accepted but ignored.
     """
 
     owner: str = ""
@@ -175,11 +179,17 @@ class ProjectSpec(Spec):
 
 
 class QuotaSpec(Spec):
-    """Usage limits for each project that matches the name or pattern in ``given``.
+    """Per-project usage limits.
 
-    ``trainings`` limits concurrent training runs. ``cpu_hours`` and ``gpu_hours`` cover all
-    training runs in 30 days. ``partitions`` is the total across streams. ``tier`` is the most
-    critical tier allowed. ``stored_gb`` and ``rows_per_day`` apply to the project's lake tables.
+    Attributes:
+        given: The name or pattern of the projects that the quota applies to.
+        trainings: The maximum number of concurrent training runs.
+        cpu_hours: The CPU hours allowed for training in 30 days.
+        gpu_hours: The GPU hours allowed for training in 30 days.
+        partitions: The maximum number of partitions across all streams.
+        tier: The most critical tier allowed.
+        stored_gb: The maximum total size of the project's lake tables.
+        rows_per_day: The maximum number of rows added to those tables per day.
     """
 
     given: Name
@@ -223,7 +233,7 @@ class FallbackSpec(Spec):
 
 
 class AbortSpec(Spec):
-    """Abort thresholds for regressions of a new version relative to the current version.
+    """Thresholds for aborting when a new version performs worse than the current version.
 
     ``errors``, ``degraded`` and ``late`` are the allowed increases in the fraction of such
     requests, so 1 disables a limit. A response is late if it exceeds the project's ``slo.p99_ms``.
@@ -272,15 +282,17 @@ class RolloutSpec(Spec):
 class DeploymentSpec(Spec):
     """Serves a version of a model family under a public name.
 
-    ``version`` is a number or an alias, which the deployment follows when it moves. With
-    ``checked_within``, a new version waits until ``tondo features check`` has passed within that
-    time for the current version's features. ``deadline`` applies to requests that set no deadline;
-    its default depends on the project's tier.
-
-    ``replicas`` is ``shared``, ``own`` (dedicated) or ``auto`` (dedicated under high load).
-    Dedicated replicas can request ``gpus`` (fractions are allowed), a Ray ``gpu_type`` and
-    ``memory_gb``. ``part`` selects the ``query`` or ``item`` tower of a two-tower model and serves
-    its embeddings. Without a ``rollout``, a new version receives all traffic immediately.
+    Attributes:
+        version: A version number, or an alias for the deployment to track.
+        checked_within: If set, a new version is rolled out only if the current version's features
+            passed ``tondo features check`` within this period.
+        deadline: The default request deadline. If unset, it depends on the project's tier.
+        replicas: ``shared``, ``own`` (dedicated) or ``auto`` (dedicated under high load).
+        gpus: The GPUs per dedicated replica. Fractions are allowed.
+        gpu_type: The Ray accelerator type for dedicated replicas.
+        memory_gb: The memory per dedicated replica.
+        part: The tower (``query`` or ``item``) of a two-tower model to serve embeddings from.
+        rollout: The staged rollout plan. If unset, a new version receives all traffic immediately.
     """
 
     family: Name
@@ -332,7 +344,9 @@ class DeploymentSpec(Spec):
     @classmethod
     def _validate_part(cls, part: str, info: ValidationInfo) -> str:
         if part and info.data.get("fallback", FallbackSpec()) != FallbackSpec():
-            raise ValueError("part cannot have a fallback: embeddings differ between models")
+            raise ValueError(
+                "part and fallback cannot be combined: embeddings differ between models"
+            )
         return part
 
     @property
@@ -349,10 +363,13 @@ class DeploymentSpec(Spec):
 class MonitorSpec(Spec):
     """Detects drift by comparing recent data with a model's training data.
 
-    ``rows`` selects labeled rows, with features joined as in training, or ``served`` requests, with
-    the features that the model received. ``segment`` is a column to split by: each value is also
-    compared with its own training rows. ``freshness`` is the maximum age of each source's newest
-    event. ``every`` is the interval between automatic checks; 0 disables them.
+    Attributes:
+        rows: The data to check: labeled rows with features joined as in training, or ``served``
+            requests with the features that the model received.
+        segment: A column to group by. Each segment is also compared with the same segment of the
+            training data.
+        freshness: The maximum age of each source's newest event.
+        every: The interval between automatic checks, or 0 to disable them.
     """
 
     family: Name
@@ -374,10 +391,12 @@ ALERT, DRIFT, SCHEDULE = "alert", "drift", "schedule"
 class RuleSpec(Spec):
     """An automation rule: a trigger, an action and a rate limit per model family.
 
-    ``given`` names a monitor if ``when`` is ``drift``, and a model family otherwise. It can be a
-    pattern, which ``labels`` narrows to projects and deployments with those labels. ``only_if`` is
-    a condition on the affected version (see ``conditions``). ``min_share`` is the fraction of
-    monitored columns that must have drifted. ``promote`` moves the ``alias``.
+    Attributes:
+        given: The name or pattern of the monitors (for ``when: drift``) or model families to watch.
+        labels: Restricts the rule to projects and deployments with these labels.
+        only_if: A condition that the affected version must meet; see ``conditions``.
+        min_share: The fraction of monitored columns that must have drifted.
+        alias: The alias that the ``promote`` action moves.
     """
 
     given: Name
@@ -419,9 +438,14 @@ class RuleSpec(Spec):
         """Rejects conditions on values that are never available for the rule's trigger."""
         names, when = names_in(condition) if condition else (), info.data.get("when")
         if when != ALERT and "alert" in names:
-            raise Refused(f"alert is not available with when: {when}", "Use when: alert.")
+            raise Refused(
+                f"the alert variable is not available with when: {when}", "Use when: alert."
+            )
         if when == "version" and any(name.startswith("labels") for name in names):
-            raise Refused("a new version has no labels yet", "Use when: labelled.")
+            raise Refused(
+                "labels cannot be used with when: version, since a new version has no labels yet",
+                "Use when: labelled.",
+            )
         return condition
 
     @model_validator(mode="after")
@@ -433,17 +457,21 @@ class RuleSpec(Spec):
         if self.when == DRIFT and self.only_if:
             raise Refused("only_if does not apply to drift", "Use min_share.")
         if self.when == DRIFT and self.then not in ("alert", "retrain"):
-            raise Refused(f"drift cannot {self.then} a version", "Use then: alert or retrain.")
+            raise Refused(
+                f"a drift rule cannot {self.then} a version", "Use then: alert or retrain."
+            )
         return self
 
 
 class ScheduleSpec(Spec):
     """Trains a model family on a ``cron`` schedule, on new data, or after upstream models.
 
-    ``upstream`` lists families or ``family@alias`` references. ``cool_down`` is the minimum time
-    after a run before a change triggers the next run. ``missed`` handles times that passed while
-    the platform was down or a run was in progress: run the latest, or skip them all. Set ``view``
-    instead of ``family`` to materialize that view on the ``cron`` schedule.
+    Attributes:
+        upstream: The model families or ``family@alias`` references whose changes trigger training.
+        cool_down: The minimum delay after a run before a change can trigger another run.
+        missed: Whether to catch up on the latest missed run or skip all missed runs. Runs are
+            missed while the platform is down or another run is in progress.
+        view: A view to materialize on the ``cron`` schedule. Cannot be combined with ``family``.
     """
 
     family: str = ""
@@ -492,12 +520,13 @@ class ArmSpec(Spec):
 
 
 class MetricSpec(Spec):
-    """An experiment metric, computed as one number per unit.
+    """An experiment metric, computed as one number per experiment unit.
 
-    With a lake ``table``, the metric is the ``sum`` or ``mean`` of ``column`` over the unit's rows,
-    or whether it has ``any`` rows, in the period ``within`` after its first prediction. ``time`` is
-    the timestamp column (default: the source's event time). Without a table, ``name`` must be
-    ``latency_ms``, ``degraded``, ``quality`` or a model metric such as ``logloss``.
+    If ``table`` is set, the metric aggregates the unit's rows in that lake table with ``sum`` or
+    ``mean`` (of ``column``), or ``any``. ``within`` is the length of the window, which starts at
+    the unit's first prediction. ``time`` is the timestamp column (default: the source's event
+    time). Without a table, ``name`` must be ``latency_ms``, ``degraded``, ``quality`` or a model
+    metric such as ``logloss``.
     """
 
     name: Name
@@ -516,7 +545,9 @@ class MetricSpec(Spec):
             raise ValueError(f"{self.name}: table is required when column or time is set")
         if not self.table and self.name not in (*LOG_METRICS, QUALITY, *MODEL_METRICS):
             built_in = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
-            raise ValueError(f"{self.name!r} needs a table; the built-in metrics are {built_in}")
+            raise ValueError(
+                f"custom metric {self.name!r} needs a table; the built-in metrics are {built_in}"
+            )
         return self
 
     @property
@@ -558,16 +589,16 @@ class ExperimentSpec(Spec):
         for noun, parts in (("arm", self.arms), ("metric", self.metrics)):
             names = [part.name for part in parts]
             if len(set(names)) < len(names):
-                raise ValueError(f"two {noun}s have the same name")
+                raise ValueError(f"{noun} names must be unique")
         if not self.shadow and sum(arm.share for arm in self.arms) > 1 + 1e-9:
-            raise ValueError("the arms' share values add up to more than 1")
+            raise ValueError("the arms' share values must not sum to more than 1")
         if self.shadow and (len(self.arms) > 2 or any(metric.table for metric in self.metrics)):
             raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
         if self.shadow and self.adapt:
             raise ValueError("adapt cannot be used with shadow")
         slowest = max(self.metrics, key=lambda metric: metric.outcome_delay)
         if self.adapt and self.adapt <= slowest.outcome_delay:
-            reason = f"{slowest.name} is only known after {duration(slowest.outcome_delay)}"
+            reason = f"metric {slowest.name} has a delay of {duration(slowest.outcome_delay)}"
             raise ValueError(f"{reason}, so the adapt interval must be longer than that")
         if self.start is not None and self.stop is not None and self.stop <= self.start:
             raise ValueError("stop must be later than start")
@@ -609,7 +640,8 @@ class PartSpec(Spec):
 class ChainSpec(Spec):
     """Serves several models under one public name, which defaults to the chain's name.
 
-    A row's prediction comes from the last part called, or is the mean weighted by ``weights``.
+    Each row's prediction is the output of the last model called for that row. If ``weights`` is
+    set, the prediction is the weighted mean of the outputs instead.
     """
 
     model: str = ""
@@ -629,8 +661,8 @@ class ChainSpec(Spec):
                         f"{part.name} reads {name!r}, which is not an earlier part. {hint}"
                     )
             earlier_parts.append(part.name)
-        if unknown := [name for name in self.weights if name not in earlier_parts]:
-            raise ValueError(f"{unknown[0]!r} has a weight, but is not a part")
+        if unknown_parts := [name for name in self.weights if name not in earlier_parts]:
+            raise ValueError(f"weights references unknown part {unknown_parts[0]!r}")
         return self
 
 

@@ -93,7 +93,7 @@ class Catalog:
             else:
                 self._db = database.writer(SCHEMA, who, lambda db: upgrade(db, clock.now()))
         except sqlite3.Error as error:
-            raise Unavailable(f"the catalog {database} cannot be opened: {error}") from error
+            raise Unavailable(f"cannot open catalog {database}: {error}") from error
 
     def __enter__(self) -> Catalog:
         return self
@@ -107,7 +107,7 @@ class Catalog:
             self._db.close()
 
     def get(self, kind: str, name: str) -> StoredResource:
-        """Returns a resource. Raises NotFound, suggesting similar names."""
+        """Returns a resource, or raises NotFound with suggestions for similar names."""
         stored = self.find(kind, name)
         if stored is None:
             query = "SELECT name FROM resources WHERE kind = $1 ORDER BY name"
@@ -137,8 +137,8 @@ class Catalog:
             " AND lower(name) LIKE $3 ESCAPE '!' ORDER BY kind, name LIMIT $4"
         )
         kind, _, name = after.partition("/")
-        like = f"%{named.lower().translate(_LIKE_ESCAPES)}%"
-        return self._select(clauses, kind, name, like, limit, *kinds)
+        like_pattern = f"%{named.lower().translate(_LIKE_ESCAPES)}%"
+        return self._select(clauses, kind, name, like_pattern, limit, *kinds)
 
     def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[StoredResource, ...]:
         """Returns the most recently created resources of a kind, newest first."""
@@ -171,7 +171,7 @@ class Catalog:
             return "{}.{}".format(*latest) if latest else ""
 
     def list_by_prefix(self, kind: str, prefix: str) -> tuple[StoredResource, ...]:
-        """Returns the resources of a kind whose names have the prefix ``prefix``, sorted."""
+        """Returns the resources of a kind whose names start with ``prefix``, sorted by name."""
         upper_bound = prefix[:-1] + chr(ord(prefix[-1]) + 1)
         return self._select(
             "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, prefix, upper_bound
@@ -347,7 +347,7 @@ class Catalog:
         version = stored.version if stored else 0
         if version != expect:
             raise Conflict(
-                f"{kind}/{name} is at version {version}, not {expect}: it has been modified",
+                f"{kind}/{name} has been modified: expected version {expect}, got {version}",
                 "Run the command again and review the changes.",
             )
 
@@ -372,13 +372,13 @@ class Catalog:
         )
 
     def _select(self, clauses: str, *values: str | int) -> tuple[StoredResource, ...]:
-        """Returns the resources that match a query's trailing SQL clauses."""
+        """Queries resources, appending ``clauses`` (WHERE, ORDER BY, etc.) to the SELECT."""
         with self._lock():
             query = f"SELECT {_COLUMNS} FROM resources {clauses}"
             return tuple(map(self._decode_cached, self._db.execute(query, values).fetchall()))
 
     def _decode_cached(self, row: Any) -> StoredResource:
-        """Decodes a row, or returns the same object again if the row has not changed.
+        """Decodes a database row, reusing the cached result if the row is unchanged.
 
         The control loop reads thousands of rows every few seconds, and few of them change.
         """
@@ -407,7 +407,7 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
         copy_store(source_db, db, "events", ["resources"])
         upgrade(db, clock.now())
 
-    who = "the copy of a catalog"
+    who = "a catalog copy operation"
     with Catalog(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
         target.writer(SCHEMA, who, copy).close()
 

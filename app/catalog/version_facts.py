@@ -67,7 +67,7 @@ def threshold_warnings(condition: str) -> Iterator[str]:
     """Yields a warning for each threshold in a valid condition that seems to use the wrong unit."""
     for name, threshold in _thresholds(condition):
         if name in FRACTION_METRICS and threshold > 1:
-            yield f"{name} is never above 1. For {threshold:g}%, write {threshold / 100:g}."
+            yield f"{name} cannot exceed 1. For {threshold:g}%, use {threshold / 100:g}."
         elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
             yield f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years."
 
@@ -119,7 +119,7 @@ def _missing_value() -> None:
 
 
 def _gain(version: ModelVersion, champion: ModelVersion | None) -> float | None:
-    """Returns the primary metric's improvement over the champion."""
+    """Returns how much a version improves on the champion's primary metric."""
     baseline = None if champion is None else champion.metric(version.primary_metric)
     if version.primary is None or baseline is None:
         return None

@@ -65,7 +65,7 @@ def read_documents(text: str, file: str) -> list[YamlDocument]:
     return [document for document in documents if document.data is not None]
 
 
-_SYNTAX_HINT = "Fix the YAML at that location."
+_SYNTAX_HINT = "Fix the YAML syntax error and try again."
 
 
 def _find_child(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None:

@@ -95,7 +95,7 @@ def _to_json_value(path: str, value: Any) -> Any:
         return value
     if hasattr(value, "tolist"):  # a tensor or a series
         return _to_json_value(path, value.tolist())
-    message = f"{path} is {value!r:.80}, which is not a supported feature input type"
+    message = f"{path} has an unsupported type for a feature input: {value!r:.80}"
     raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
 
@@ -116,7 +116,10 @@ def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
 
 
 def format_range_arg(span: TimeRangeLike | None) -> str | None:
-    """Formats a time range; strings pass through. Raises BadInput for unsupported values."""
+    """Formats a time range argument as a string, or returns a string argument unchanged.
+
+    Raises BadInput for unsupported values.
+    """
     if span is None or isinstance(span, str):
         return span
     if _is_date(span):
@@ -126,7 +129,7 @@ def format_range_arg(span: TimeRangeLike | None) -> str | None:
             str(end if _is_date(end) else format_time_arg(cast(TimestampLike, end))) for end in span
         )
     hint = "Pass a date, such as date(2025, 3, 1), or a (start, end) pair of dates or timestamps."
-    raise BadInput(f"{span!r} is not a time range", hint)
+    raise BadInput(f"{span!r} is not a valid time range", hint)
 
 
 def _is_date(value: object) -> bool:
@@ -142,7 +145,7 @@ def format_time_arg(timestamp: TimestampLike | None) -> str | None:
     value = python_value(timestamp)
     if not isinstance(value, datetime | int):
         hint = "Pass a timezone-aware datetime or a string such as 2025-03-01T00:00:00Z."
-        raise BadInput(f"{timestamp!r} is not a time", hint)
+        raise BadInput(f"{timestamp!r} is not a valid timestamp", hint)
     return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
 
@@ -152,7 +155,7 @@ def format_since_arg(since: datetime | DurationLike) -> str:
 
 
 def format_duration_arg(duration: DurationLike | None) -> str | None:
-    """Formats a duration in milliseconds. Strings and None pass through."""
+    """Formats a duration as a string in milliseconds. Returns strings and None unchanged."""
     if duration is None or isinstance(duration, str):
         return duration
     from tondo.features.frames.values import python_value

@@ -88,7 +88,7 @@ def prepare_input_files(
 def with_added_columns(
     rows: Any, out: Path, write: Callable[[Any, Path], object], *, may_drop_rows: bool = False
 ) -> pa.Table:
-    """Calls ``write`` to save the rows with added columns to ``out``, and returns that table.
+    """Runs ``write(rows, out)``, which appends columns, and returns the output as a table.
 
     For in-memory input, the original column types are preserved.
     """
@@ -135,7 +135,7 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
 
 @contextmanager
 def scratch_directory(home: Path) -> Iterator[Path]:
-    """Yields a temporary directory inside the home, so that the home's permissions protect it."""
+    """Yields a temporary directory inside the Tondo home, protected by the home's permissions."""
     home.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="scratch-", dir=home) as folder:
         yield Path(folder)

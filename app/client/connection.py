@@ -90,7 +90,7 @@ class Connection:
     def send(self, file: Path) -> str:
         """Uploads a file in chunks and returns its ID. Raises NotFound if the file is missing."""
         if not file.is_file():
-            raise NotFound(f"file {file} not found", "Tables and folders cannot be sent.")
+            raise NotFound(f"file {file} not found", "Pass a file path, not a table or folder.")
         with file.open("rb") as source:
             first_chunk = source.read(_PART)
             id: str = self._send("POST", "/files", first_chunk, name=file.name)["file"]

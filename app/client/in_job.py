@@ -109,7 +109,7 @@ class OperatorStore(Store):
         self._opened = platform
 
     def with_stored_names(self) -> Store:
-        """Returns a client that uses stored names as is, ignoring the current project."""
+        """Returns a client that takes stored names instead of project-relative names."""
         return OperatorStore(self._submitter, replace(self._platform, project=STORED))
 
 
@@ -126,7 +126,7 @@ class JobStore(Remote):
         return f"tondo.open() as {self._submitter.name}"
 
     def with_stored_names(self) -> JobStore:
-        """Returns a client that uses stored names as is, ignoring the current project."""
+        """Returns a client that takes stored names instead of project-relative names."""
         return JobStore(self._submitter, STORED)
 
     def up(self) -> None:
@@ -183,4 +183,6 @@ class JobStore(Remote):
 
     def _check_home(self, action: str, hint: str) -> None:
         if not _has_home(self._submitter):
-            raise Usage(f"this node doesn't have the platform's data, so it cannot {action}", hint)
+            raise Usage(
+                f"cannot {action} on this node: the platform's data is not stored here", hint
+            )

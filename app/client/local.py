@@ -47,7 +47,7 @@ class Store(Installation):
         return f"tondo.open({str(self._platform.home.root)!r})"
 
     def with_stored_names(self) -> Store:
-        """Returns a client that uses stored names as is, ignoring the current project."""
+        """Returns a client that takes stored names instead of project-relative names."""
         return Store(replace(self._platform, project=STORED))
 
     # The platform

@@ -55,7 +55,7 @@ def connect(url: str, key: str = "") -> Remote:
     if submitter is None:
         return Remote(url, key)
     if not submitter.is_platform_url(url):  # this machine's saved logins belong to another user
-        message = f"a job needs an API key for {url}"
+        message = f"an API key is required to connect to {url} from a job"
         raise Usage(
             message, "Pass a key. For the job's own platform, use tondo.open() without TONDO_URL."
         )

@@ -74,8 +74,8 @@ class Remote(Installation):
         if operation.name == "predict_rows" and is_lake_table(str(out)):
             raise BadInput(
                 f"predictions cannot be written to the table {out} through the control API",
-                "Write them to a file, such as scores.parquet, or ask an operator to run this on "
-                "the platform's machine.",
+                "Write the predictions to a file, such as scores.parquet, or ask an operator to "
+                "run this on the platform's machine.",
             )
         has_type = "type" in operation.fields
         if out and has_type:
@@ -171,7 +171,10 @@ class Remote(Installation):
         return None if server_path else Path.cwd()
 
     def _is_other_code(self, origin: Path) -> bool:
-        """Returns True, because the same path on another machine is a different file."""
+        """Returns whether the applied code is outside the local project folder.
+
+        Always True for a remote client, because ``origin`` is a path on the server.
+        """
         return True
 
     # Shared

@@ -31,7 +31,7 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 
 @contextmanager
 def new_session(command: str = "this command") -> Iterator[None]:
-    """Scopes one CLI invocation, so that the installation is opened at most once."""
+    """Creates the context for one CLI invocation, which opens the installation at most once."""
     from tondo.app.client.display import in_cli_command
 
     token, notes_token = _current.set(_Session(command)), in_cli_command.set(True)
@@ -65,8 +65,8 @@ def platform() -> Platform:
             session.platform = local_platform(submitter, session.command, session.config)
         return session.platform
     if (remote := remote_endpoint()) is not None:
-        message = f"this command cannot be used over the control API of {remote[0]}"
-        raise Usage(message, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
+        message = f"this command is not available through the control API at {remote[0]}"
+        raise Usage(message, f"Run the command on the platform's machine, or unset {URL_VARIABLE}.")
     if session.platform is None:
         session.platform = replace(open_platform(session.config), project=detect_project())
     return session.platform
@@ -91,7 +91,10 @@ def current_client() -> Store | Remote:
 
 
 def require_operator_in_job() -> None:
-    """Raises Forbidden in a non-operator's job. Guards commands that modify the OS user's files."""
+    """Raises Forbidden if called from a job that was not submitted by an operator.
+
+    Use this to guard commands that modify the OS user's files.
+    """
     from tondo.app.installation.jobs.submitters import current_submitter
 
     if (submitter := current_submitter()) is not None:

@@ -43,7 +43,8 @@ class Consequences:
         view = resource.definition
         if isinstance(view, Source) and view.has_facts:
             return (
-                "no event time: the first load is valid for all past times, later loads on arrival",
+                "no event time: rows in the first load apply to all past timestamps, and later "
+                "rows apply from their arrival time",
             )
         if not isinstance(view, FeatureView):
             return ()
@@ -69,12 +70,12 @@ class Consequences:
         if isinstance(definition, Source | Entity):
             # Views that change semantically as a result are listed separately in the plan.
             views = (
-                f"view {name} reads it" for name in self._dependent_names(resource, "FeatureView")
+                f"read by view {name}" for name in self._dependent_names(resource, "FeatureView")
             )
             return (*views, *self._stored_row_effects(before.definition, definition))
         if resource.kind in ("FeatureView", "RequestView"):
             effects += [
-                f"service {n} serves it" for n in self._dependent_names(resource, "FeatureService")
+                f"served by service {n}" for n in self._dependent_names(resource, "FeatureService")
             ]
         return (*effects, *self._model_effects(before, resource))
 
@@ -88,12 +89,12 @@ class Consequences:
             return
         # Rows are parsed and validated at ingestion, so new options do not affect stored rows.
         before, after = _load_options(old), _load_options(new)
-        changed = ", ".join(f"{name}=" for name in after if before[name] != after[name])
+        changed_options = ", ".join(f"{name}=" for name in after if before[name] != after[name])
         size = self.sizes.get(new.table)
-        if changed and size is not None and (size.rows or "expect=" in changed):
+        if changed_options and size is not None and (size.rows or "expect=" in changed_options):
             yield (
-                f"changing {changed} only affects new loads: the rows stored in {new.table} "
-                f"({size.rows:,}) are not reprocessed"
+                f"changing {changed_options} only affects new loads: the rows stored in "
+                f"{new.table} ({size.rows:,}) are not reprocessed"
             )
             yield _reload_hint(new)
 
@@ -116,25 +117,25 @@ class Consequences:
             for model in _names_of_kind(
                 self._visible_readers(f"FeatureService/{service}"), "ModelFamily"
             ):
-                yield f"model {model} consumes service {service}: retrain it"
+                yield f"model {model} consumes service {service} and must be retrained"
         deployments = self._dependent_names(resource, "Deployment") if services else []
         if deployments:
             subject = f"deployment {deployments[0]} keeps"
             if len(deployments) > 1:
-                subject = f"the deployments {', '.join(deployments)} keep"
+                subject = f"deployments {', '.join(deployments)} keep"
             yield f"{subject} using the old definition, {self._old_definition_note(before)}"
 
     def _old_definition_note(self, before: Resource) -> str:
         """Describes what happens to an old definition that is still in use."""
         view = before.definition
-        earlier = {view.fingerprint for view in self.library.earlier_views()}
-        if isinstance(view, FeatureView) and view.fingerprint not in earlier:
+        earlier_fingerprints = {view.fingerprint for view in self.library.earlier_views()}
+        if isinstance(view, FeatureView) and view.fingerprint not in earlier_fingerprints:
             return (
                 "which is no longer updated because its source changed: promote a version that "
-                "was trained on the new one"
+                "was trained on the new definition"
             )
         if not isinstance(view, FeatureView):  # update status is reported per view
-            return "until a version trained on the new one is served"
+            return "until a version trained on the new definition is served"
         return "which is updated until a version trained on the new one is served"
 
     @cached_property
@@ -150,7 +151,10 @@ class Consequences:
         return [each for each in self._readers.get(address, ()) if each not in self.hidden]
 
     def _dependent_names(self, resource: Resource, kind: str) -> list[str]:
-        """Returns the names of a resource's visible transitive dependents of one kind."""
+        """Returns the names of visible ``kind`` resources that depend on ``resource``.
+
+        Includes indirect dependents.
+        """
         return _names_of_kind(self._all_readers(resource).difference(self.hidden), kind)
 
     def _all_readers(self, resource: Resource) -> set[str]:

@@ -72,7 +72,7 @@ def _check_pinned_versions(gallery: Gallery, change_plan: Plan) -> None:
             raise DefinitionError(
                 f"{resource.address} pins version {spec.reference} of {spec.family}, which does "
                 "not exist",
-                f"The latest version is {latest}. List all: tondo models list {spec.family}",
+                f"The latest version is {latest}. List versions: tondo models list {spec.family}",
             ) from None
 
 
@@ -132,7 +132,10 @@ def _stale_copy_warnings(
             resource = stored.resource
             if not Path(resource.origin).is_relative_to(folders[resource.project]):
                 location = f"{resource.origin}, which is not in this copy of the project"
-                yield f"{kind}/{name} is deleted, but {_describe_event(events[-1])} from {location}"
+                yield (
+                    f"{kind}/{name} will be deleted, but {_describe_event(events[-1])} "
+                    f"from {location}"
+                )
 
 
 def _describe_event(event: Event) -> str:

@@ -212,19 +212,24 @@ def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -
 def _duplicate_model_warnings(
     resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
 ) -> Iterator[str]:
-    """Yields a warning if a ``touched`` deployment shares its model name with another."""
+    """Yields a warning if a changed deployment serves the same model name as another deployment."""
     by_model: dict[str, list[str]] = {}
-    for each in sorted((r for r in resources if r.kind == "Deployment"), key=lambda r: r.name):
-        by_model.setdefault(each.spec.get("model") or each.spec["family"], []).append(each.address)
+    for deployment in sorted(
+        (r for r in resources if r.kind == "Deployment"), key=lambda r: r.name
+    ):
+        by_model.setdefault(deployment.spec.get("model") or deployment.spec["family"], []).append(
+            deployment.address
+        )
     for model, addresses in by_model.items():
         if len(addresses) > 1 and any(address in touched for address in addresses):
             first, *others = (
-                "a deployment of another project" if a in hidden else a for a in addresses
+                "a deployment in another project" if a in hidden else a for a in addresses
             )
-            more = f" and {len(others) - 1:,} more" if others[1:] else ""
+            suffix = f" and {len(others) - 1:,} more" if others[1:] else ""
             yield (
-                f"{others[0]}{more} will receive no requests: {first} also serves as {model}, and "
-                "comes first by name. Give each deployment its own spec.model, or keep only one."
+                f"{others[0]}{suffix} will receive no requests: {first} also serves model {model} "
+                "and takes precedence alphabetically. Set a unique spec.model on each deployment, "
+                "or remove the duplicates."
             )
 
 
@@ -238,11 +243,12 @@ def _shared_storage_warnings(
             projects.setdefault((space, name), set()).add(source.project)
     for source in (each for each in changed_resources if each.kind == "Source" and each.project):
         for space, name in names_of(source):
-            others = sorted(projects[space, name] - {source.project})
-            if space in (TABLE, STREAM) and others:
+            other_projects = sorted(projects[space, name] - {source.project})
+            if space in (TABLE, STREAM) and other_projects:
                 yield (
-                    f"{source.address} shares the {space} {name} with project {', '.join(others)}: "
-                    f"each can read and change the other's rows. Rename the {space} to avoid this."
+                    f"{source.address} shares the {space} {name} with project "
+                    f"{', '.join(other_projects)}: each can read and change the other's rows. "
+                    f"Rename the {space} to avoid this."
                 )
 
 
@@ -258,8 +264,8 @@ def _check_no_dependents(
     for resource in deleted:
         if dependents := dependents_of(resource, after):
             raise DefinitionError(
-                f"{resource.address} is no longer in its project, "
-                f"but {list_dependents(dependents, hidden)} needs it",
+                f"{resource.address} was removed from its project "
+                f"but is still required by {list_dependents(dependents, hidden)}",
                 "Restore the resource, or remove its dependents too.",
             )
 

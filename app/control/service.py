@@ -90,11 +90,11 @@ class ControlService:
         Raises Conflict if any of the resources were modified after the catalog position
         ``planned_at``.
         """
-        planned = self._plan(resources, whole, is_undo)
+        change_plan = self._plan(resources, whole, is_undo)
         if planned_at is not None:
-            reject_stale_plan(self.catalog, planned, planned_at)
-        self.catalog.write(planned.writes, actor, reason)
-        return planned.data()
+            reject_stale_plan(self.catalog, change_plan, planned_at)
+        self.catalog.write(change_plan.writes, actor, reason)
+        return change_plan.data()
 
     def definitions(self) -> dict[str, Any]:
         """Returns all current and replaced feature definitions in serialized form.
@@ -158,9 +158,9 @@ class ControlService:
         """
         if order not in ROLLOUT_ACTIONS:
             raise BadInput(
-                f"a rollout cannot {order}", did_you_mean(order, ROLLOUT_ACTIONS, "orders")
+                f"unknown rollout action: {order}", did_you_mean(order, ROLLOUT_ACTIONS, "actions")
             )
-        attribution = f"by {actor or 'an unknown person'}" + (f": {reason}" if reason else "")
+        attribution = f"by {actor or 'an unknown user'}" + (f": {reason}" if reason else "")
 
         def apply_command(status: Status, now: int) -> Status:
             return status_of(
@@ -220,7 +220,7 @@ class ControlService:
     def note(
         self, kind: str, name: str, action: str, what: str, actor: str = "", reason: str = ""
     ) -> None:
-        """Records an action on an API key or on a resource's alerts in the audit log."""
+        """Adds an audit log entry for an action on an API key or a resource's alerts."""
         self.catalog.note(kind, name, action, actor, {"order": what, "reason": reason})
 
     def record_run(
@@ -244,17 +244,17 @@ class ControlService:
         ``rules`` maps each of the monitor's rules to a (triggered, reason) pair.
         """
         before, latest = self.catalog.get("Monitor", name), status_from(status)
-        timestamped = tuple(
+        monitor_conditions = tuple(
             each.since(before.status, latest.detail["at"]) for each in latest.conditions
         )
         detail = {**before.status.detail, **latest.detail}
-        new_status = Status(before.generation, latest.phase, timestamped, detail)
-        for rule, (acted, reason) in (rules or {}).items():
+        new_status = Status(before.generation, latest.phase, monitor_conditions, detail)
+        for rule, (was_triggered, reason) in (rules or {}).items():
             stored = self.catalog.find("Rule", rule)
             if stored is None:
                 continue  # it was deleted during the check
             condition = Condition(
-                ACTED if acted else WAITED, True, DRIFT, f"Monitor/{name}: {reason}"
+                ACTED if was_triggered else WAITED, True, DRIFT, f"Monitor/{name}: {reason}"
             )
             conditions = stored.status.with_conditions(latest.detail["at"], condition)
             self.catalog.set_status("Rule", rule, Status(stored.generation, WATCHING, conditions))

@@ -313,7 +313,7 @@ class DataMethods(OperationClient):
             isinstance(splits, Mapping) and all(map(_is_period, splits.values()))
         ):
             hint = "Pass splits={'train': (None, cutoff), 'test': (cutoff, None)}."
-            raise BadInput(f"splits={splits!r} must map names to periods", hint)
+            raise BadInput(f"splits={splits!r} must map split names to time ranges", hint)
         periods = {
             name: f"{format_time_arg(start) or ''}..{format_time_arg(end) or ''}"
             for name, (start, end) in (splits or {}).items()

@@ -166,7 +166,9 @@ def _format_explanation(data: ResourceExplanation) -> str:
 
 def _missing_status_text(kind: str) -> str:
     if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
-        return "no status yet, because only a running platform reconciles it. Run: tondo up"
+        return (
+            "no status yet. The platform must be running to reconcile this resource. Run: tondo up"
+        )
     return "applied"
 
 

@@ -126,12 +126,15 @@ def _check_hidden_dependents(platform: Platform, who: Identity, resource: Resour
     if hidden.intersection(dependents):
         raise Conflict(
             f"{resource.address} is needed by {list_dependents(dependents, hidden)}",
-            "Ask an operator which project uses it.",
+            "Ask an operator which project depends on this resource.",
         )
 
 
 def visible_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
-    """Returns a resource's events since it last belonged to a project hidden from the caller."""
+    """Returns the part of a resource's history that the caller may view.
+
+    History is cut off at the last event from a project that the caller cannot access.
+    """
     visible: list[ResourceEvent] = []
     for event in events:
         visible.append(event)

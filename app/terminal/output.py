@@ -32,7 +32,7 @@ OutputOption = Annotated[Output, typer.Option("--output", "-o", help="The output
 
 
 def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, none: str) -> None:
-    """Prints rows in the chosen format. An empty table prints the ``none`` message instead."""
+    """Prints rows in the chosen format. ``none`` is the message to print for an empty table."""
     if output is not Output.table:
         _show_data(list(rows), output)
     elif not rows:

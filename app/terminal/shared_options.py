@@ -14,7 +14,7 @@ Command = Callable[..., None]
 
 
 def with_options(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Command]:
-    """Returns a decorator that adds options to a command and collects them in ``argument``."""
+    """Returns a decorator that adds CLI options and passes their values as one ``argument``."""
 
     def decorate(command: Command) -> Command:
         signature = inspect.signature(command, eval_str=True)
@@ -47,7 +47,7 @@ reads_files = with_options(
     "written",
     {
         "times": _file_format_option(
-            "The time zone of naive timestamps, or the unit of numeric ones: s, ms, us.", "ZONE"
+            "Time zone for naive timestamps, or unit for numeric timestamps (s, ms, us).", "ZONE"
         ),
         "dates": _file_format_option(
             "The field order in dates such as 01/02/25: day-first, month-first or year-first.",

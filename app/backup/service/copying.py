@@ -1,4 +1,4 @@
-"""Copies a home's files while other processes write to them.
+"""Copies the Tondo home's files safely while other processes write to them.
 
 Each backup also stores its creation time and the digest of every file.
 """
@@ -81,7 +81,7 @@ class Copier:
         )
 
     def _link_unchanged(self, file: Path, path: str, copy: Path) -> CopiedFile | None:
-        """Hard-links an unchanged file to its previous backup, or returns None."""
+        """Hard-links a file to its copy in the previous backup; returns None if not possible."""
         if self.earlier is None or path not in self.digests or _is_database(path):
             return None
         previous = self.earlier / path
@@ -187,7 +187,10 @@ def write_backup_manifest(
 
 
 def read_backup_manifest(folder: Path) -> BackupManifest:
-    """Reads a backup's manifest. Raises DamagedData, or BadInput if its format is too new."""
+    """Reads a backup's manifest.
+
+    Raises DamagedData if the manifest is unreadable, and BadInput if its format is too new.
+    """
     try:
         data = orjson.loads((folder / BACKUP_MANIFEST).read_bytes())
         if data["format"] > _FORMAT_VERSION:
@@ -218,7 +221,10 @@ def backups_in(folder: Path) -> list[Path]:
 
 
 def find_backup(path: Path) -> Path:
-    """Returns the backup at a path, or the latest backup inside it. Raises NotFound."""
+    """Returns the backup at ``path``, or the latest backup if ``path`` is a backup folder.
+
+    Raises NotFound if no backup exists there.
+    """
     backups = [*backups_in(path), *_complete_backups([path])]
     if not backups:
         raise NotFound(f"no backup found in {path}", "Create one: tondo backup FOLDER")

@@ -12,7 +12,7 @@ from tondo.app.backup.service.copying import DIGESTS
 
 
 def content_digest(backup: Path) -> str:
-    """Returns a digest of a backup's files. Unlike the name, it changes after an erasure."""
+    """Returns a digest of a backup's contents, which changes when data is erased from it."""
     return f"sha256:{hashlib.sha256((backup / DIGESTS).read_bytes()).hexdigest()}"
 
 

@@ -60,20 +60,23 @@ class Backup:
 
 
 def back_up(platform: Platform, folder: Path, keep: int | None, report: ProgressCallback) -> Backup:
-    """Creates a backup in a folder atomically, and deletes all but the latest ``keep``.
+    """Atomically creates a backup in ``folder``, retaining only the latest ``keep`` backups.
 
     Deletes nothing if a file was damaged, because an older backup may have an intact copy. Raises
     Conflict if another backup to the folder is in progress.
     """
     home = require_home(platform)
     if folder.resolve().is_relative_to(home):
-        raise BadInput(f"{folder} is inside the home", "Use a folder on another disk.")
+        raise BadInput(
+            f"backup folder {folder} must be outside the Tondo home",
+            "Use a folder on another disk.",
+        )
     folder.mkdir(parents=True, exist_ok=True)
     with lock_backup_folder(folder):
         backup = _create_backup(platform, home, folder, report)
         if keep is not None and not backup.damaged:
-            for old in backups_in(folder)[:-keep]:
-                shutil.rmtree(old)
+            for old_backup in backups_in(folder)[:-keep]:
+                shutil.rmtree(old_backup)
     return backup
 
 
@@ -121,19 +124,19 @@ def _create_backup(
         ) from error
     finally:
         shutil.rmtree(staging, ignore_errors=True)
-    copied = copier.copied.values()
+    copied_files = copier.copied.values()
     return Backup(
         destination,
-        files=len(copied),
-        bytes=sum(each.bytes for each in copied),
-        new_bytes=sum(each.bytes for each in copied if each.is_new),
+        files=len(copied_files),
+        bytes=sum(each.bytes for each in copied_files),
+        new_bytes=sum(each.bytes for each in copied_files if each.is_new),
         damaged=tuple(damaged),
         elsewhere=manifest.elsewhere,
     )
 
 
 def copy_home(platform: Platform, copier: Copier, report: ProgressCallback) -> None:
-    """Takes a consistent copy of a home."""
+    """Creates a consistent copy of the Tondo home directory."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
     for number, name in enumerate(names):
@@ -169,8 +172,8 @@ def _integrity_errors(copy: Home, clock: Clock) -> Iterator[str]:
 def _external_data(settings: Settings) -> Iterator[str]:
     """Describes the data on external servers, which a backup does not include."""
     if settings.state.url:
-        yield "resources, model versions and tables: in PostgreSQL and at storage.url"
+        yield "resources, model versions and tables (stored in PostgreSQL and at storage.url)"
     if settings.online.store != "embedded":
-        yield f"features online: in {settings.online.store}"
+        yield f"online features (stored in {settings.online.store})"
     if settings.stream.log != "embedded":
-        yield f"events: in {settings.stream.log}"
+        yield f"events (stored in {settings.stream.log})"

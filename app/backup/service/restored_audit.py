@@ -55,7 +55,7 @@ _identity = attrgetter("at", "actor", "action", "kind", "name")
 def preserve_audit_log(
     home: Platform, backup: Platform, manifest: BackupManifest
 ) -> list[LostChange]:
-    """Copies the audit entries that are missing from the restored ``backup`` from ``home``.
+    """Copies audit entries written since the backup from the current home to the restored home.
 
     Returns rows for the restore report. Damaged entries are skipped, because rehashing would make
     them look genuine. Raises OSError.
@@ -96,7 +96,7 @@ def _summarize_changes(new_changes: list[AuditChange], damaged: list[str]) -> It
         suffix = " (kept)" if kind in _KEY_KINDS else ""
         yield report_row(kind.lower() or "model", name, f"{action}{times}{suffix}", changes[-1].at)
     for log in damaged:
-        yield report_row("audit log", log, "damaged; some entries are only in the former home")
+        yield report_row("audit log", log, "damaged; some entries exist only in the previous home")
 
 
 def _missing_changes(
@@ -124,7 +124,7 @@ def _mark_undone(change: AuditChange, note: str) -> AuditChange:
 
 
 def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
-    """Returns the entries with a valid chained hash, and whether the whole log is valid."""
+    """Returns a log's entries that pass hash verification, and whether the whole log is intact."""
     changes, is_intact, previous_hash = list[AuditChange](), True, "0" * 64
     try:
         lines = path.read_bytes().split(b"\n")[:-1]  # a crash may have left half a line

@@ -70,13 +70,13 @@ def restore(
         staging.mkdir(mode=0o700, parents=True)
         copy_and_verify(folder, staging, report)
         _preserve_api_keys(home, staging)
-        lost = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
+        lost_changes = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
         previous_home = _swap_home(home, staging, platform.clock.now())
     except OSError as error:
-        raise Unavailable(f"{home} was not restored: {error}", _RESTORE_FAILED_HINT) from error
+        raise Unavailable(f"failed to restore {home}: {error}", _RESTORE_FAILED_HINT) from error
     finally:
         shutil.rmtree(staging, ignore_errors=True)
-    return RestoreResult(folder, manifest, previous_home, lost)
+    return RestoreResult(folder, manifest, previous_home, lost_changes)
 
 
 _RESTORE_FAILED_HINT = (
@@ -157,7 +157,7 @@ def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
 
 
 def _lost_changes(
-    platform: Platform, copy: Path, backup: Path, carry_over: AuditLogMerger
+    platform: Platform, copy: Path, backup: Path, merge_audit_log: AuditLogMerger
 ) -> list[LostChange]:
     """Lists the changes made since the backup, and adds them to the restored audit log.
 
@@ -176,8 +176,10 @@ def _lost_changes(
         try:
             rows += compare(platform, restored)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
-            rows.append(report_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return [*rows, *carry_over(platform, restored, read_backup_manifest(backup))]
+            rows.append(
+                report_row(name, "all", f"unknown, because the data cannot be read: {error}")
+            )
+    return [*rows, *merge_audit_log(platform, restored, read_backup_manifest(backup))]
 
 
 def report_row(what: str, name: str, change: str, at: int | None = None) -> LostChange:
@@ -225,7 +227,9 @@ def _lost_events(current: Platform, restored: Platform) -> Iterator[LostChange]:
     if is_on_server and any(
         row["name"].startswith("Source/") for row in _lost_resources(current, restored)
     ):
-        advice = "later events stay in the log: apply your current sources before tondo up"
+        advice = (
+            "newer events remain in the log: apply your current sources before running tondo up"
+        )
         yield report_row("stream", "all", advice)
     for stream in sorted(current.home.log.glob("*/partitions")):
         name = stream.parent.name
@@ -246,4 +250,4 @@ def _event_count(platform: Platform, stream: str) -> int:
 
 def _lost_erasures(backup: Path, current: Platform, restored: Platform) -> Iterator[LostChange]:
     for erasure in undone_erasures(current.home.erasures, restored.home.erasures, backup):
-        yield report_row("erasure", erasure, "must be done again: tondo features erase")
+        yield report_row("erasure", erasure, "must be repeated: tondo features erase")

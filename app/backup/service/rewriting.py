@@ -49,7 +49,7 @@ _UNREACHABLE = "not reachable from here: remove old backups"
 def erase_in_backups(
     platform: Platform, erase: EraseFunction, report: ProgressCallback
 ) -> list[ErasedBackup]:
-    """Erases the entity from all reachable backups, and reports the unreachable ones.
+    """Erases an entity from all reachable backups, and reports any unreachable backups.
 
     A backup is replaced only when its new copy is complete.
     """
@@ -83,8 +83,8 @@ def _erase_in_folder(
         return
     if not to_local_path(location).is_absolute():
         # Older releases logged relative paths, which may resolve to another installation's backups.
-        hint = f"if it is this installation's, run: tondo backup {shlex.quote(str(folder))}"
-        yield {"backup": location, "rows": None, "left": f"recorded by a relative path; {hint}"}
+        hint = f"if this installation owns it, run: tondo backup {shlex.quote(str(folder))}"
+        yield {"backup": location, "rows": None, "left": f"the backup path is relative; {hint}"}
         return
     with lock_backup_folder(folder):
         for backup in backups_in(folder):
@@ -136,7 +136,7 @@ def _rewrite_backup(backup: Path, erase: EraseFunction, report: ProgressCallback
 def _create_clean_copy(
     backup: Path, scratch: Path, erase: EraseFunction, report: ProgressCallback
 ) -> tuple[BackupCleanup, Path | None]:
-    """Writes a copy of a backup without the entity to ``scratch``.
+    """Copies a backup to ``scratch`` with the erased entity's data removed.
 
     Returns the result and the copy's path, which is None if there was nothing to erase.
     """
@@ -145,11 +145,11 @@ def _create_clean_copy(
     copy_and_verify(backup, home, report)
     platform = platform_at(home)
     proof = erase(platform)
-    rows, left = proof["rows"], "; ".join(proof["left"])
+    rows, remaining_data = proof["rows"], "; ".join(proof["left"])
     if not rows:
-        return {"rows": rows, "left": left, "digest": content_digest(backup)}, None
+        return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
     (clean_copy / HOME).mkdir(parents=True)
     copier = Copier(home, clean_copy / HOME, None, {})
     copy_home(platform, copier, report)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)
-    return {"rows": rows, "left": left, "digest": content_digest(clean_copy)}, clean_copy
+    return {"rows": rows, "left": remaining_data, "digest": content_digest(clean_copy)}, clean_copy

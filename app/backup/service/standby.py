@@ -63,13 +63,13 @@ class Standby:
 
     def update(self) -> None:
         """Uploads the files that changed since the last call."""
-        stamps = dict(self._scan_files())
-        if stamps == self._stamps:
+        fingerprints = dict(self._scan_files())
+        if fingerprints == self._stamps:
             return
-        files = {p: c for p, c in self._copied.items() if self._stamps[p] == stamps.get(p)}
+        files = {p: c for p, c in self._copied.items() if self._stamps[p] == fingerprints.get(p)}
         remote_sizes = self._storage.at(FILES).sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
-            for path in stamps.keys() - files.keys():
+            for path in fingerprints.keys() - files.keys():
                 with suppress(FileNotFoundError):  # the file was deleted after the scan
                     files[path] = self._copy(path, remote_sizes, Path(scratch) / "file")
             now = self._platform.clock.now()
@@ -77,7 +77,7 @@ class Standby:
             upload_manifest(self._storage, file_timestamp(now), Path(scratch))
         prune_remote_backups(self._storage, keep=1)
         self._copied = files
-        self._stamps = {path: stamps[path] for path in files}
+        self._stamps = {path: fingerprints[path] for path in files}
 
     def _scan_files(self) -> Iterator[tuple[str, FileFingerprint]]:
         root = self._platform.home.root
@@ -97,7 +97,7 @@ class Standby:
 def open_primary_platform(home: str) -> Platform:
     """Opens the platform for a process that needs the complete home.
 
-    Ray starts these processes on the head node. After a failover, the first one downloads the
+    Ray starts these processes on the head node. After a failover, the first to start downloads the
     standby copy.
     """
     log_as_json(logging.getLogger("tondo"))

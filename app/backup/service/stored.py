@@ -65,7 +65,7 @@ def back_up_to_storage(
 def download_backup(platform: Platform, url: str, report: ProgressCallback) -> Iterator[Path]:
     """Downloads a backup, or the latest backup under a URL, to a temporary folder.
 
-    Raises NotFound if there is none.
+    Raises NotFound if no backup exists at the URL.
     """
     root, name = _locate_backup(url.rstrip("/"))
     with _scratch_folder(platform, "fetched") as scratch:
@@ -123,7 +123,7 @@ def upload_manifest(storage: Storage, name: str, folder: Path) -> None:
 def replace_remote_backup(
     storage: Storage, name: str, folder: Path, report: ProgressCallback
 ) -> None:
-    """Replaces a remote backup with a local one. A complete copy exists at every step."""
+    """Replaces a remote backup with a local copy. A complete backup exists at all times."""
     _upload(storage, folder, report)
     _remove(storage, name)
     upload_manifest(storage, name, folder)
@@ -144,7 +144,7 @@ def prune_remote_backups(storage: Storage, keep: int) -> None:
 
 
 def remove_unreferenced_files(storage: Storage) -> None:
-    """Deletes unreferenced files. Does nothing if a backup's file list is missing."""
+    """Deletes files that no backup references. Does nothing if any file list is missing."""
     listings = [storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)]
     if not all(listings):
         return

@@ -75,7 +75,7 @@ def _copy_data(source: Platform, target: Platform, report: ProgressCallback) -> 
 
 
 def _archive_local_files(home: Home, clock: Clock) -> Path:
-    """Moves the files that are no longer used, so that no command reads them by mistake."""
+    """Moves obsolete local files to an archive folder, so that they are not read by mistake."""
     archive = home.root / f"before-{file_timestamp(clock.now())}"
     for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):

@@ -35,21 +35,20 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
         yield from nested_warnings
     elif expr.op == "and" and not is_satisfiable([(expr, True)]):
         yield (
-            f"has the condition {format_feature(expr)}, which is never true: & and a "
-            "second where() "
-            "require both conditions. To match either condition, use | or is_in([…])."
+            f"has the condition {format_feature(expr)}, which is never true. Conditions combined "
+            "with & or chained where() calls must all hold. To match either condition, use | or "
+            "is_in([…])."
         )
     elif expr.op == "or" and not is_satisfiable([(expr, False)]):
         yield (
             f"has the condition {format_feature(expr)}, which is never false. To require "
-            "both, use &."
+            "both conditions, use & instead of |."
         )
     elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
         for values in filter(None, map(_range_of, expr.args)):
             yield (
                 f"has the condition {format_feature(expr)}, which is never true: the "
-                "value is always "
-                f"from {values[0]} to {values[-1]}."
+                f"value ranges from {values[0]} to {values[-1]}."
             )
     elif expr.op == "if":
         yield from _unreachable_cases(expr)
@@ -64,15 +63,17 @@ def _unreachable_cases(choice: Expr) -> Iterator[str]:
         ):
             yield (
                 f"never reaches the case {format_feature(condition)}, because the first "
-                "true condition "
-                "wins. Put the narrower condition first."
+                "matching condition wins. Put the narrower condition first."
             )
         if len(condition.names()) == 1:  # with several inputs, it may be null rather than false
             earlier_cases.append((condition, False))
 
 
 def is_satisfiable(outcomes: Iterable[_Constraint]) -> bool:
-    """Whether some non-NaN input can produce all these outcomes. Returns True if unsure."""
+    """Checks whether any non-NaN input satisfies all (condition, expected result) pairs.
+
+    Returns True if satisfiability cannot be determined.
+    """
     by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
     for call, result in (
         constraint for outcome in outcomes for constraint in _implied_constraints(*outcome)
@@ -100,7 +101,8 @@ def _implied_constraints(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]
 def _has_solution(subject: Expr, constraints: Sequence[tuple[Call, bool]]) -> bool:
     """Returns whether any value of ``subject`` satisfies all the comparisons.
 
-    Results only change at the constants, so it is enough to try them and their neighbors.
+    A comparison's result can only change at its constant, so it is sufficient to test each constant
+    and its neighboring values.
     """
     literals = [arg for call, _ in constraints for arg in call.args if isinstance(arg, Lit)]
     constants: list[Any] = [each.value for each in literals]

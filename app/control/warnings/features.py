@@ -1,4 +1,4 @@
-"""Plan warnings for feature definitions that are valid but probably mistaken."""
+"""Plan warnings for feature definitions that are valid but likely to be mistakes."""
 
 from __future__ import annotations
 
@@ -55,8 +55,9 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
         flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
         if is_count and isinstance(flag, Col) and columns.get(flag.name) == "bool":
             yield (
-                f"{name} also counts the events in which {flag.name} is false. Write "
-                f"count().where(col({flag.name!r})), or add .is_not_null() to that column for both."
+                f"{name} also counts events where {flag.name} is false. To count only true values, "
+                f"use count().where(col({flag.name!r})). To count true and false values, add "
+                ".is_not_null() to the column."
             )
 
 
@@ -112,7 +113,7 @@ def feature_problems(feature: Feature) -> Iterator[str]:
     """Yields warnings about a feature or expression. The caller prepends the feature name."""
     if _is_accidental_constant(feature):
         yield (
-            "is computed from a constant. Python evaluates `is None` and `isinstance` itself, "
+            "is computed from a constant. Python evaluates `is None` and `isinstance` immediately, "
             "before any data is read. Use is_null() or is_not_null()."
         )
     if isinstance(feature, Aggregation):
@@ -122,8 +123,8 @@ def feature_problems(feature: Feature) -> Iterator[str]:
             and feature.of.op in _BOOLEAN_OPS
         ):
             yield (
-                "also counts the events for which its condition is false. To count only those for "
-                "which it is true, write count().where(…)."
+                "also counts events where the condition is false. To count only matching events, "
+                "use count().where(…)."
             )
         expressions = feature.expressions()
     else:
@@ -155,7 +156,7 @@ def _node_problems(node: Expr) -> Iterator[str]:
     ):
         yield (
             f"contains the literal {node.value!r}: str() and f-strings do not read a column. "
-            "Write col('a') + '_' + col('b').cast(str)."
+            "To concatenate columns, use col('a') + '_' + col('b').cast(str)."
         )
     if not isinstance(node, Call):
         return
@@ -163,7 +164,7 @@ def _node_problems(node: Expr) -> Iterator[str]:
         str(node.params[0])
     ):
         yield (
-            f"looks for the exact text {node.params[0]!r}: {node.op}() does not support patterns. "
+            f"matches {node.params[0]!r} literally: {node.op}() does not support patterns. "
             "To match alternatives, combine several conditions with |."
         )
     constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
@@ -178,13 +179,14 @@ def _node_problems(node: Expr) -> Iterator[str]:
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
         yield (
             f"has the constant {value} as a condition. Python evaluates `x is None`, 'a' == 'b' "
-            "and count() == 0 itself: write x.is_null(), col('a') == 'b' or ref('name') == 0."
+            "and count() == 0 before any data is read. Use x.is_null(), col('a') == 'b' or "
+            "ref('name') == 0 instead."
         )
     part = node.args[0]
     if node.op in ("eq", "ne", "is_in") and isinstance(part, Call) and part.op in CALENDAR_PARTS:
         values = CALENDAR_PARTS[part.op]
         for constant in (each for each in constants if each not in values):
             yield (
-                f"compares {part.op}() with {constant!r}, but it is always from {values[0]} to "
+                f"compares {part.op}() with {constant!r}, but its values range from {values[0]} to "
                 f"{values[-1]}.{' Monday is 0.' * (part.op == 'weekday')}"
             )

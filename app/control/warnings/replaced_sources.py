@@ -44,8 +44,9 @@ def retention_warnings(
     for table in sorted(tables.intersection(nonempty_tables)):
         if (retention := _retention(table, new.values())) < _retention(table, old.values()):
             yield (
-                f"The next maintenance deletes the rows of {table} that are older than "
-                f"{duration(retention)}, the longest keep= among its sources after this change."
+                f"The next maintenance run will delete rows in {table} older than "
+                f"{duration(retention)}. After this change, that is the longest keep= among the "
+                "table's sources."
             )
 
 

@@ -24,16 +24,16 @@ def _event_id_warnings(source: Source) -> Iterator[str]:
     ids = set(source.id_columns)
     if ids and source.partitions > 1 and ids.isdisjoint({"kafka.key", "kafka.partition"}):
         yield (
-            f"source {source.name}: if an event_id is repeated in another partition of the topic, "
-            "it counts twice online until the next materialization. Unless repeated messages "
+            f"source {source.name}: duplicate event_id values in different topic partitions are "
+            "counted twice online until the next materialization. Unless duplicates always "
             "have the same Kafka key, use partitions=1"
         )
     if "kafka.offset" in ids and "kafka.partition" not in ids:
         yield f"source {source.name}: offsets are per partition. Add kafka.partition to event_id"
     if ids and source.before_image and source.before_image not in ids:
         yield (
-            f"source {source.name}: the old and the new row of an update need different ids. For "
-            f"Debezium, add {source.before_image} and the position in the database's log, such as "
+            f"source {source.name}: an update's before and after rows need different ids. For "
+            f"Debezium, add {source.before_image} and the database log position, such as "
             "source.lsn, to event_id"
         )
 
@@ -46,8 +46,9 @@ def _before_image_warnings(view: FeatureView) -> Iterator[str]:
     metadata_columns = sorted(filter(_CHANGE_METADATA_COLUMN.fullmatch, columns))
     if metadata_columns and view.source.before_image:
         yield (
-            f"view {view.name} depends on {', '.join(metadata_columns)}. A before image takes this "
-            "metadata from the later change, so it retracts the wrong event. Use a table column"
+            f"view {view.name} depends on {', '.join(metadata_columns)}. A before image inherits "
+            "this metadata from the update message, so it would retract the wrong event. Use a "
+            "table column instead"
         )
 
 

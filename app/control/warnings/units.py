@@ -148,14 +148,14 @@ def _is_too_short(length: int) -> bool:
 def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Iterator[str]:
     """Yields a feature's unit warnings, including at most one warning about constants."""
     yield from (f"{subject} {warning}" for warning in planned.warnings)
-    converted = {each.value for each in planned.constants if isinstance(each, DurationLit)}
+    duration_values = {each.value for each in planned.constants if isinstance(each, DurationLit)}
     suspect_values = [
         number for number in _bare_numbers(planned.constants) if _looks_like_micros(number)
     ]
     corrected_values = [
         n
         for n in _bare_numbers(applied.constants)
-        if n / SECOND in converted or _looks_like_micros(n)
+        if n / SECOND in duration_values or _looks_like_micros(n)
     ]
     if suspect_values:
         yield (
@@ -165,11 +165,11 @@ def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Ite
             "affected models."
         )
     elif corrected_values:
-        change = "Correct it, then" if planned.warnings else "This change corrects it;"
+        change = "Fix the definition, then" if planned.warnings else "This change corrects it;"
         yield (
             f"{subject}, as applied, combines seconds with {duration(round(corrected_values[0]))} "
-            f"in microseconds, so its values are wrong. {change} materialize it and retrain the "
-            "affected models."
+            f"in microseconds, so its values are wrong. {change} materialize the view and "
+            "retrain the affected models."
         )
 
 
@@ -246,7 +246,7 @@ class _DefinitionIndex:
         return 0
 
     def convert_units(self, view: Any) -> Any:
-        """Returns the view with its units converted, as a feature service computes it."""
+        """Returns the view after the unit conversions that a feature service would apply."""
         with suppress(DefinitionError):
             units = self._input_units(view, ())
             features = units.convert_all(view.name, view.features, view.evaluation_order())
@@ -265,7 +265,10 @@ class _DefinitionIndex:
         return units
 
     def quantities(self, refs: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
-        """Returns the quantity of each feature in ``refs``, skipping views in ``path``."""
+        """Maps each feature reference to its dimension and unit.
+
+        ``path`` lists the views already being resolved, which are skipped to avoid cycles.
+        """
         quantities: dict[str, Quantity] = {}
         for ref in refs:
             address, _, feature = ref.rpartition(":")

@@ -74,7 +74,7 @@ def ingest(
     for text in (*skipped_column_remarks(result["leftOut"]), *result["remarks"]):
         note(text)
     for view in result.get("toMaterialize", ()):
-        note(f"{view} does not have these rows online yet: tondo features materialize {view}")
+        note(f"new rows for view {view} are not online yet. Run: tondo features materialize {view}")
     show_one(result, output, lambda: _format_ingest_result(result))
     show_next()
 
@@ -90,8 +90,8 @@ def materialize(
 ) -> None:
     """Load a view's history into the online store.
 
-    This creates a new online version. Earlier definitions of the view that deployed models were
-    trained on are loaded too; view@fingerprint loads one definition only.
+    Creates a new online version. Also loads any earlier definitions of the view that deployed
+    models were trained on. Pass view@fingerprint to load a single definition.
     """
     result = current_client().materialize(view, until)
     for remark in result.get("remarks", ()):
@@ -99,13 +99,14 @@ def materialize(
     for version in (result, *result.get("kept", ())):
         if "earlierThan" in version:
             note(
-                f"{version['view']} is now served as of an earlier time than in version "
-                f"{version['earlierThan']}: omit --until to include everything"
+                f"{version['view']} now has an earlier cutoff than online version "
+                f"{version['earlierThan']}: omit --until to include all rows"
             )
         if "leftOut" in version:
             note(
-                f"{version['view']} is online without {version['leftOut']:,} rows from files "
-                "that became available after the cutoff: the next materialization includes them"
+                f"{version['view']} was materialized without {version['leftOut']:,} rows from "
+                "files that became available after the cutoff; the next materialization will "
+                "include them"
             )
     show_one(result, output, lambda: _format_materialize_result(result))
     show_next()
@@ -174,14 +175,14 @@ def _format_ingest_result(result: IngestResult) -> str:
         return f"nothing to do: {result['table']} already contains these files (--again reloads)"
     rules = result.get("brokenRules", {})
     rejections = {
-        "from the future": result["refused"] - sum(rules.values()),
-        **{f"against the rule {name!r}": count for name, count in rules.items()},
+        "with a future timestamp": result["refused"] - sum(rules.values()),
+        **{f"violating rule {name!r}": count for name, count in rules.items()},
         "malformed": result["malformed"],
         "too late": result.get("late", 0),
         "in conflict with stored rows": result.get("conflicting", 0),
     }
     reasons = [f"{count} {reason}" for reason, count in rejections.items() if count > 0]
-    rejected = f" ({', '.join(reasons)}: in its dead-letter table)" if reasons else ""
+    rejected_note = f" (sent to the dead-letter table: {', '.join(reasons)})" if reasons else ""
     replaced_note = f", replacing {result['replaced']:,}" if result.get("replaced") else ""
     skipped_note = f"; {result['known']:,} more were already loaded" if result.get("known") else ""
     skipped_note += (
@@ -190,7 +191,7 @@ def _format_ingest_result(result: IngestResult) -> str:
     if skipped := result.get("skipped"):
         skipped_note += f"; skipped {format_count(len(skipped), 'file')} already loaded"
     rows = format_count(result["rows"], "row")
-    return f"{rows} into {result['table']}{replaced_note}{rejected}{skipped_note}"
+    return f"{rows} into {result['table']}{replaced_note}{rejected_note}{skipped_note}"
 
 
 def _format_materialize_result(result: MaterializeResult) -> str:

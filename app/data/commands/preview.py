@@ -28,7 +28,7 @@ def preview(
     source: Annotated[
         str | None, typer.Option(metavar="SOURCE", help="Parse the file with this source's schema.")
     ] = None,
-    rows: Annotated[int, typer.Option(min=1, max=100, help="Show this many rows.")] = 3,
+    rows: Annotated[int, typer.Option(min=1, max=100, help="Number of rows to show.")] = 3,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
     written: Any = None,

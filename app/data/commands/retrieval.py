@@ -53,7 +53,7 @@ _with_join_options = with_options(
         "time": _string_option("The spine's time column. Default: event_time.", "COLUMN"),
         "inclusive": Annotated[
             bool | None,
-            typer.Option("--inclusive", help="Include events at exactly a row's time."),
+            typer.Option("--inclusive", help="Include events with the same timestamp as the row."),
         ],
         "since": _string_option(
             "Without a spine, generate rows starting at this time.", "TIME", "--from"
@@ -76,7 +76,7 @@ _with_join_options = with_options(
         ),
         "unlabelled": Annotated[
             Unlabelled | None,
-            typer.Option(help="Give unlabeled rows a null label, or drop them. Default: null."),
+            typer.Option(help="How to handle unlabeled rows: null (default) or drop."),
         ],
         "project": ProjectOption,
     },
@@ -184,7 +184,8 @@ def rebuild(
 ) -> None:
     """Rebuild a training set and compare it with the original.
 
-    The result is bit-equal, erased, gone or different.
+    Reports bit-equal (identical), erased (changed by an erasure), gone (inputs are missing) or
+    different.
     """
     result = current_client().rebuild_set(id, out or "")
     show_one(result, output, lambda: f"{result['answer']}: {result['why']}")
@@ -195,7 +196,7 @@ def rebuild(
 def _parse_period(name: str, text: str) -> tuple[str | None, str | None]:
     start, dots, end = text.partition("..")
     if not dots:
-        message = f"--split {name}={text} is not a period"
+        message = f"--split {name}={text} is not a valid time range"
         raise Usage(message, "For example: --split train=..2013-10-01T00:00Z.")
     return start or None, end or None
 

@@ -54,10 +54,10 @@ def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
             [format_short_time(statistics["start"]), format_short_time(statistics["until"])]
         )
     )
-    title = f"{format_count(statistics['rows'], 'event')} of {statistics['table']}"
+    title = f"{format_count(statistics['rows'], 'event')} from {statistics['table']}"
     title += f", {span}" if statistics["rows"] else ""
     stale_note = (
-        "" if statistics.get("current", True) else "; the view's definition has changed since"
+        "" if statistics.get("current", True) else "; the view's definition has changed since then"
     )
     title = f"{title}; computed {format_short_time(statistics['at'])}{stale_note}"
     return "\n".join([title, *align_columns([_HEADER, *map(_format_row, statistics["features"])])])

@@ -97,9 +97,9 @@ def create_set(
             raise BadInput("a training set always uses the latest data", "Remove as_of.")
         plan, options = _plan_join(platform, who, request)
         splits = _parse_splits(tuple(plan.key_columns), request)
-    created = retrieval.create_set(platform, plan, options, splits, advance)
-    record_set_creator(platform, who, created["id"])
-    return created
+    training_set = retrieval.create_set(platform, plan, options, splits, advance)
+    record_set_creator(platform, who, training_set["id"])
+    return training_set
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -144,7 +144,7 @@ def _resolve_label(
     if request.label_id and request.label_on and request.label_id != request.label_on:
         raise Usage(
             "--label-on and --label-id specify different columns",
-            "Use --label-on for the first label after each row, or --label-id for the newest one.",
+            "Use --label-on for the first label after each row, or --label-id for the latest.",
         )
     ref = scope_to_caller(platform, who).resolve_label(request.label)
     source = ref.partition(":")[0]
@@ -160,15 +160,16 @@ def _resolve_label(
 
 
 def _resolve_spine(request: Rows) -> Path | DateRange:
-    """Returns the spine file, or the dates at which to generate a row per entity."""
+    """Returns the request's spine: an input file, or a date range to generate rows for."""
     if request.rows is not None:
         if request.since or request.until or request.every:
             raise Usage(
-                "rows cannot be combined with from, until or every", "Pass either rows or a period."
+                "rows cannot be combined with from, until or every",
+                "Pass either a file of rows or a time range.",
             )
         return Path(request.rows)
     if request.since is None or request.until is None:
-        raise Usage("no rows to join", "Pass a file of rows, or both from and until.")
+        raise Usage("no rows to join", "Pass a file of rows, or a time range (from and until).")
     step = None if request.every is None else read_duration(request.every)
     zone = request.written.format.zone
     dates = DateRange(parse_time(request.since, zone), parse_time(request.until, zone), step)
@@ -181,18 +182,21 @@ def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]
     for name, period in request.splits.items():
         start, dots, end = period.partition("..")
         if not dots:
-            message = f"the split {name}={period} is not a period"
+            message = f"split {name}={period} is not a valid time range"
             raise Usage(message, "For example: train=..2013-10-01T00:00Z.")
         periods[name] = (parse_optional_time(start), parse_optional_time(end))
     if duplicates := sorted(periods.keys() & request.shares.keys()):
         raise Usage(
-            f"the split {duplicates[0]!r} has both a period and a share", "Remove one of them."
+            f"split {duplicates[0]!r} cannot have both a time range and a percentage",
+            "Remove either the time range or the percentage.",
         )
     if not all(map(math.isfinite, request.shares.values())):
         raise Usage("split percentages must be finite numbers", "Use percentages, such as fit=80.")
     if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
         percents = ", ".join(f"{name}={share * 100:g}" for name, share in request.shares.items())
-        raise Usage("the shares add up to 1, but must be percentages", f"Use {percents}.")
+        raise Usage(
+            "split sizes must be percentages, not fractions that add up to 1", f"Use {percents}."
+        )
     thousandths = {name: round(percent * 10) for name, percent in request.shares.items()}
     return {**periods, **entity_splits(keys, thousandths)}
 

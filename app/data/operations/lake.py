@@ -61,7 +61,7 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[TableSn
 def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: ProgressCallback
 ) -> list[MaintainedTable]:
-    """Compacts small files and expires old snapshots. A running platform also does this."""
+    """Compacts small files and expires old snapshots. Also runs automatically."""
     library = library_for(platform, who, request.definitions)
     return lake.maintain(platform, library, request.table, request.dry_run, advance)
 

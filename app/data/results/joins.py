@@ -22,7 +22,10 @@ class JoinSummary(TypedDict):
 
 
 class SplitByEntity(TypedDict):
-    """A hash split: selects rows whose ``columns`` hash to buckets ``[first, end)`` of 1,000."""
+    """A split that assigns rows by hashing ``columns`` into 1,000 buckets.
+
+    Selects the rows whose bucket is in ``[first, end)``.
+    """
 
     columns: list[str]
     first: int
@@ -63,7 +66,7 @@ RebuildAnswer = Literal["bit-equal", "erased", "gone", "different"]
 
 
 class RebuiltTrainingSet(TypedDict):
-    """The result of a rebuild. ``gone`` means that a table or snapshot is missing."""
+    """The result of rebuilding a training set. ``gone`` means an input no longer exists."""
 
     id: str
     answer: RebuildAnswer

@@ -7,11 +7,11 @@ from typing_extensions import TypedDict
 
 
 class FeatureValueStatistics(TypedDict):
-    """One feature's statistics. Fields that do not apply to its type are null.
+    """Statistics for one feature. Fields that do not apply to its type are null.
 
-    Numbers and times (UTC µs) have a histogram of ``counts`` between ``edges``. Strings and
-    booleans have their most ``frequent`` values with counts. For lists and maps, ``items`` is the
-    minimum and maximum length.
+    For numbers and timestamps (UTC µs), ``edges`` and ``counts`` form a histogram. For strings and
+    booleans, ``frequent`` lists the most common values with their counts. For lists and maps,
+    ``items`` contains the minimum and maximum length.
     """
 
     feature: str

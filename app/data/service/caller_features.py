@@ -21,7 +21,7 @@ from tondo.features.definitions.resolution import service_of
 
 
 def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
-    """Builds a library from the request's definitions, falling back to the applied ones."""
+    """Builds a feature library from the request's definitions, or from the applied definitions."""
     if not definitions:
         return platform.library()
     resources = resolve_resources(platform, who, definitions)

@@ -35,7 +35,7 @@ def expired_join_remarks(
     snapshots: Mapping[str, int],
     labels: Source | None = None,
 ) -> Iterator[str]:
-    """Yields warnings for joined rows whose windows or labels need deleted history."""
+    """Yields warnings for joined rows whose features or labels depend on expired source rows."""
 
     def remarks(source: Source, cutoff: int, complete_from: Mapping[str, int]) -> Iterator[str]:
         counts = dict.fromkeys(complete_from, 0)
@@ -78,8 +78,8 @@ def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None
     """Returns a snapshot's retention cutoff, or None if no rows have expired."""
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
-    if (mark := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:
-        return int(mark) if mark else None
+    if (recorded_cutoff := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:
+        return int(recorded_cutoff) if recorded_cutoff else None
     if source.keep is None:
         return None
     cutoff = None
@@ -106,7 +106,7 @@ def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> di
 
 def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
     return (
-        f"keep= has deleted the rows of {source.table} before {format_time(cutoff)}, "
+        f"retention (keep=) deleted the rows in {source.table} before {format_time(cutoff)}, "
         f"so {names_with_verb(names)} incomplete"
     )
 

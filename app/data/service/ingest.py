@@ -225,13 +225,13 @@ def _shared_table_warnings(library: Library, source: Source) -> list[str]:
         return []
     # The other source stays unnamed, as its project may be hidden from the caller.
     return [
-        f"another source also reads {source.table}, so it sees this load too, and --replace "
-        "removes the rows of both. If their events differ, give each its own table="
+        f"another source also reads {source.table}, so this load and any --replace affect both "
+        "sources. If they contain different events, set a separate table= on each source"
     ]
 
 
 def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
-    """Returns the columns that a source's views read. Keys map to their type, others to None."""
+    """Maps each column read by a source's views to its entity key type, or None if not a key."""
     views = _source_views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
@@ -295,9 +295,9 @@ def _to_json_value(value: Any) -> Any:
 def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
     duplicate_warning = (
         f"{report.doubled:,} of these rows were already in {report.table} and now count twice. "
-        "If they are the same events, set the source's event_id= to their id. If that column is "
-        "new, also replace the stored rows, which have no id. To keep only the rows of these "
-        f"files: tondo features ingest {source.name} FILE --replace all"
+        "To deduplicate events, set the source's event_id= to an id column. If the stored rows "
+        "lack that column, they must be reloaded. To replace all stored rows with these "
+        f"files, run: tondo features ingest {source.name} FILE --replace all"
     )
     result: IngestResult = {
         "table": report.table,
@@ -332,7 +332,7 @@ def parse_typed_value(name: str, text: str, dtype: str) -> Any:
         return _PARSERS[dtype](text)
     except KeyError:
         raise BadInput(
-            f"{name} has the type {dtype}, which cannot be passed on the command line"
+            f"cannot pass {name} on the command line: type {dtype} is not supported"
         ) from None
     except ValueError:
         raise BadInput(f"{name}={text!r} is not of type {dtype}") from None

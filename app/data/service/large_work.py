@@ -81,7 +81,7 @@ def runner_for(
 ) -> tuple[Runner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 
-    The URL is empty if all tasks share this disk.
+    The URL is empty if all tasks can use the local disk.
     """
     cluster = platform.cluster()
     if cluster is None or rows < LARGE_ROWS:

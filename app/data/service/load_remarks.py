@@ -21,10 +21,10 @@ def rejection_remarks(result: IngestResult) -> Iterator[str]:
     """Yields a warning if a load sent rows to the dead-letter table."""
     rules = result.get("brokenRules", {})
     counts = {
-        "from the future": result.get("refused", 0) - sum(rules.values()),
-        **{f"against the rule {name!r}": count for name, count in rules.items()},
+        "with a future timestamp": result.get("refused", 0) - sum(rules.values()),
+        **{f"violating rule {name!r}": count for name, count in rules.items()},
         "malformed": result.get("malformed", 0),
         "too late": result.get("late", 0),
     }
     if reasons := [f"{count:,} {reason}" for reason, count in counts.items() if count > 0]:
-        yield f"rows went to the dead-letter table of {result['table']}: {', '.join(reasons)}"
+        yield f"rows were sent to the dead-letter table for {result['table']}: {', '.join(reasons)}"

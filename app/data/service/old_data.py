@@ -12,9 +12,9 @@ from tondo.features.offline.lake import Lake
 
 
 def stale_data_warnings(
-    library: Library, view: FeatureView, lake: Lake, cut: int, now: int
+    library: Library, view: FeatureView, lake: Lake, cutoff: int, now: int
 ) -> list[str]:
-    """Warns if a view materialized at ``cut`` has features that are empty for every entity.
+    """Warns if a view materialized at ``cutoff`` has features that are empty for every entity.
 
     The check is skipped if all of the view's services use ``clock="replay"``, because their
     requests specify a timestamp.
@@ -22,7 +22,7 @@ def stale_data_warnings(
     clocks = {each.clock for each in library.services() if view.name in service_view_names(each)}
     if clocks == {"replay"}:
         return []
-    names, newest = outdated_features(view, lake, cut, now)
+    names, newest = outdated_features(view, lake, cutoff, now)
     if not names or newest is None:
         return []
     age = now - newest
@@ -31,7 +31,7 @@ def stale_data_warnings(
         f"The newest event of {view.source.name} is {age_text} old ({format_time(newest)}), so "
         f"{names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
         f"{view.entity.name}. "
-        "Load newer rows and materialize again. To serve past times instead, set "
+        "Load newer rows and materialize again. To serve historical data instead, set "
         'clock="replay" in the feature service.'
     ]
 

@@ -70,13 +70,13 @@ def bring_online(
         wait_for_history(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
-    cut = platform.clock.now() if until is None else until
-    result = materialize(platform, main_view, cut, advance)
-    older_results = [materialize(platform, view, cut, advance) for view in older_views]
+    cutoff = platform.clock.now() if until is None else until
+    result = materialize(platform, main_view, cutoff, advance)
+    older_results = [materialize(platform, view, cutoff, advance) for view in older_views]
     now = platform.clock.now()
-    remarks = stale_data_warnings(platform.library(), main_view, platform.lake(), cut, now)
+    remarks = stale_data_warnings(platform.library(), main_view, platform.lake(), cutoff, now)
     remarks = [*remarks, *result.get("remarks", ()), *stored_remarks([main_view], platform.lake())]
-    remarks += expired_view_remarks(platform, main_view, cut)
+    remarks += expired_view_remarks(platform, main_view, cutoff)
     remarks += view_constant_remarks(main_view, platform.lake())
     if older_results:
         result["kept"] = list(older_results)
@@ -99,7 +99,7 @@ def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView
         return views
     raise BadInput(
         f"{ref} is not used by any model or service",
-        "Promote a model version that was trained on it, or pin it in a service.",
+        "Promote a model version that was trained on this view, or pin the view in a service.",
     )
 
 
@@ -117,19 +117,20 @@ def materialize(
 
 
 @contextmanager
-def materialization_lock(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
+def materialization_lock(platform: Platform, view: FeatureView, purpose: str) -> Iterator[Path]:
     """Locks a view so that concurrent materializations cannot take the same version number.
 
-    Yields a clean scratch path. ``work`` separates the locks for online versions and outage
+    Yields a clean scratch path. ``purpose`` separates the locks for online versions and outage
     snapshots. Raises Conflict if the lock is held.
     """
-    lock_path = platform.home.run / work / view_id(view)
+    lock_path = platform.home.run / purpose / view_id(view)
     scratch = lock_path.with_name(f"{lock_path.name}.files")
     try:
-        lock = WriterLock(lock_path, work)
+        lock = WriterLock(lock_path, purpose)
     except Conflict:
         raise Conflict(
-            f"another process is materializing {view_id(view)}", "Try again when it has finished."
+            f"another process is materializing {view_id(view)}",
+            "Try again when that process has finished.",
         ) from None
     try:
         shutil.rmtree(scratch, ignore_errors=True)
@@ -140,7 +141,7 @@ def materialization_lock(platform: Platform, view: FeatureView, work: str) -> It
 
 
 def _materialize(
-    platform: Platform, view: FeatureView, cut: int, advance: ProgressCallback, scratch: Path
+    platform: Platform, view: FeatureView, cutoff: int, advance: ProgressCallback, scratch: Path
 ) -> MaterializeResult:
     store = platform.online()
     previous = store.versions(view_id(view))[:1]
@@ -155,16 +156,16 @@ def _materialize(
         start_heads = partial(_start_heads_locally, platform, view.source)
     else:
         watermarks = [_flush_stream(cluster, source) for source in sources]
-        watermark = min((time for time in watermarks if time is not None), default=cut)
-        if cut <= platform.clock.now():
-            cut = min(cut, watermark)
+        watermark = min((time for time in watermarks if time is not None), default=cutoff)
+        if cutoff <= platform.clock.now():
+            cutoff = min(cutoff, watermark)
         start_heads = partial(_start_heads_on_cluster, cluster, view)
-    errors = CellErrors(view, cut)
+    errors = CellErrors(view, cutoff)
     report = materialize_view(
         view,
         platform.lake(),
         store,
-        cut,
+        cutoff,
         now=platform.clock.now(),
         start_heads=start_heads,
         progress=advance,
@@ -173,11 +174,13 @@ def _materialize(
         inspect=errors.count,
     )
     version = report.version
-    later_versions = [each.number for each in previous if cut < each.cut and not version.partitions]
+    later_versions = [
+        each.number for each in previous if cutoff < each.cut and not version.partitions
+    ]
     result: MaterializeResult = {
         "view": version.view,
         "version": version.number,
-        "cut": cut,
+        "cut": cutoff,
         "keys": report.keys,
     }
     if remarks := errors.remarks():
@@ -235,17 +238,23 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
 
 
 def get_online(
-    platform: Platform, plan: ServicePlan, row: Mapping[str, Any], q: int | None, explain: bool
+    platform: Platform,
+    plan: ServicePlan,
+    row: Mapping[str, Any],
+    query_time: int | None,
+    explain: bool,
 ) -> OnlineValues:
     """Reads one row's online features. Falls back to the lake for historical timestamps."""
-    read_plan = plan if q is None else replace(plan, clock="replay")
-    timestamp = platform.clock.now() if q is None else q
+    read_plan = plan if query_time is None else replace(plan, clock="replay")
+    timestamp = platform.clock.now() if query_time is None else query_time
     reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served,) = reader.read([full_row], [timestamp])
-    if q is not None and not _has_all_views(plan, served):
-        return _read_offline(platform.lake(), platform.clock, plan, shape, full_row, q, explain)
+    if query_time is not None and not _has_all_views(plan, served):
+        return _read_offline(
+            platform.lake(), platform.clock, plan, shape, full_row, query_time, explain
+        )
     result = _online_values(shape, served)
     if explain:
         result["provenance"] = provenance(shape, served, served.at)
@@ -307,7 +316,7 @@ def prediction_writers(ray: Any) -> list[str]:
 
 
 def wait_for_actors(ray: Any, calls: list[Any]) -> list[Any]:
-    """Waits for the results of actor calls. Raises Unavailable if one takes too long."""
+    """Waits for the results of Ray actor calls. Raises Unavailable on timeout."""
     from ray.exceptions import GetTimeoutError
 
     try:
@@ -345,7 +354,7 @@ def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Versio
 
 
 def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
-    """Yields in-process stream processors, unless the stream has never processed an event."""
+    """Yields a source's in-process stream processors, or nothing if its stream has no state."""
     if source.stream is None:
         return
     offsets = (platform.snapshots(source.stream, p).offset() for p in range(source.partitions))
@@ -365,7 +374,10 @@ def _row_count(result: Mapping[str, Any] | int) -> int:
 
 
 def _has_all_views(plan: ServicePlan, served: Served) -> bool:
-    """Checks that every view was read. A failed read marks all of a view's features as errors."""
+    """Checks whether all of the plan's views were read successfully.
+
+    A view counts as failed if all of its features are in the error state.
+    """
     states = defaultdict[str, set[str]](set)
     for output, state in zip(plan.outputs, served.states, strict=True):
         states[output.view].add(state)
@@ -384,7 +396,7 @@ def _read_offline(
     query_time: int,
     explain: bool,
 ) -> OnlineValues:
-    """Computes from the lake the values that would have been served at ``query_time``."""
+    """Recomputes the feature values for ``query_time`` from the lake."""
     store = MemoryStore()
     snapshots = read_snapshots(plan, lake)
     for version, cells in _compute_tails(plan, lake, snapshots, row, query_time):

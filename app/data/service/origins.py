@@ -1,6 +1,6 @@
 """Tracks the source tables of training sets, runs and batch predictions.
 
-Erasure needs this to find the copies, and it cannot be derived from the definitions.
+Erasure uses this lineage to find copied rows. It cannot be derived from the definitions.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Origin:
 
     @property
     def name(self) -> str:
-        """A content-based name that distinguishes multiple origins of the same copy."""
+        """A unique name for this origin, derived from a hash of its content."""
         text = orjson.dumps(self.data(), option=orjson.OPT_SORT_KEYS)
         return f"{_ORIGIN_PREFIX}{hashlib.sha256(text).hexdigest()[:12]}"
 
@@ -67,7 +67,10 @@ def read_origins(folder: Path) -> list[Origin]:
 
 
 def origin_summary_entry(origin: Origin) -> dict[str, str]:
-    """Encodes an origin as a snapshot summary entry, which later snapshots inherit."""
+    """Encodes an origin as an entry for a table's snapshot summary.
+
+    Later snapshots inherit the entry.
+    """
     return {f"{MARK_PREFIX}{origin.name}": orjson.dumps(origin.data()).decode()}
 
 

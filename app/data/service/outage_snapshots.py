@@ -29,7 +29,7 @@ def take_snapshots(
     store, lake = platform.outage_store(), platform.lake()
     if store is None:
         raise Conflict(
-            "the online store is embedded, so a snapshot would be lost with it",
+            "snapshots are not supported with the embedded online store",
             "Set online.store to redis or cassandra to use snapshots.",
         )
     now = platform.clock.now()

@@ -37,7 +37,10 @@ class LakePredictions:
         self.lake.append(name, records, digest=digest)
 
     def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
-        """Finds or creates a table with exactly this schema, so nulls never mean absent columns."""
+        """Finds or creates a prediction table with exactly this schema.
+
+        An exact match ensures that a null is always a logged value, not a missing column.
+        """
         try:
             schema_matches = _column_types(self.lake.describe(table).schema) == _column_types(
                 schema

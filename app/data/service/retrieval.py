@@ -177,12 +177,12 @@ def label_of(
     """
     name, colon, column = ref.partition(":")
     if not (name and colon and column):
-        raise BadInput(f"{ref!r} is not a label reference", "Use the format source:column.")
+        raise BadInput(f"{ref!r} is not a valid label reference", "Use the format source:column.")
     source = library.source(name)
     on = on or tuple(key for key in plan.key_columns if key in source.columns)
     if not on:
         raise BadInput(
-            f"source {name!r} has none of the keys {', '.join(plan.key_columns)}",
+            f"source {name!r} contains none of the key columns {', '.join(plan.key_columns)}",
             "Pass --label-on with the columns that the source shares with the spine.",
         )
     return Label(source, column, horizon, on, is_id)
@@ -246,8 +246,9 @@ def _join_remarks(
         yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, DateRange) and all(v.view.source.has_facts for v in plan.views):
         yield (
-            "These sources have no event times, so each entity in their first load gets a row at "
-            "every timestamp, even before it existed. Add an event-based view, or pass a spine."
+            "These sources have no event times, so rows are generated at every timestamp for each "
+            "initially loaded entity, even before the entity existed. Add an event-based view, "
+            "or pass a spine."
         )
     yield from empty_feature_remarks(plan, result_path)
     yield from join_constant_remarks(plan, result_path, platform.lake(), snapshots)
@@ -257,7 +258,7 @@ def _join_remarks(
             snapshot = snapshots[options.label.source.table]
             yield from horizon_remarks(options.label, platform.lake(), snapshot)
         elif not options.label.is_id:
-            yield "With --inclusive, events at exactly a row's time count as features, not labels."
+            yield "With --inclusive, events at a row's timestamp count as features, not labels."
     labels = None if options.label is None else options.label.source
     yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)
     labeled_plan = plan if options.label is None else with_label(plan, options.label)
@@ -267,7 +268,7 @@ def _join_remarks(
 
 
 def _label_origin(label: Label | None) -> Origin:
-    """Returns the origin of a training set's label. The spine has no origin to record."""
+    """Returns the source table and columns that a training set's label was copied from."""
     if label is None:
         return Origin()
     value = {label.name: label.column} if isinstance(label.column, str) else {}
@@ -282,13 +283,13 @@ def list_sets(home: Home) -> list[TrainingSetRecord]:
 def find_set(home: Home, id: str) -> TrainingSet:
     """Finds a training set by id or id prefix. Raises NotFound, or BadInput if ambiguous."""
     all_sets = training_sets(home.training_sets)
-    matching = [each for each in all_sets if id and each.id.startswith(id)]
-    if len(matching) > 1:
-        raise BadInput(f"{len(matching)} training set ids start with {id}", "Use a longer prefix.")
-    if not matching:
+    matches = [each for each in all_sets if id and each.id.startswith(id)]
+    if len(matches) > 1:
+        raise BadInput(f"{len(matches)} training set ids start with {id}", "Use a longer prefix.")
+    if not matches:
         hint = did_you_mean(id, [each.id for each in all_sets], "training sets")
         raise NotFound(f"training set {id!r} not found", hint)
-    return matching[0]
+    return matches[0]
 
 
 def rebuild_set(

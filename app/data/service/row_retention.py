@@ -14,7 +14,10 @@ from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
 class RetentionLimit(NamedTuple):
-    """A retention period: rows expire ``keep`` µs after ``column``, or never if it is None."""
+    """A table's row retention policy.
+
+    Rows expire ``keep`` µs after the timestamp in ``column``, or never if ``keep`` is None.
+    """
 
     column: str = ""
     keep: int | None = None
@@ -45,7 +48,10 @@ class RowRetention:
                 self._applied[definition.table].append(definition)
 
     def of(self, table: str) -> RetentionLimit:
-        """Returns a table's longest retention, or no limit if the time columns differ."""
+        """Returns the longest retention period that applies to a table.
+
+        Retention is unlimited if the applicable limits use different timestamp columns.
+        """
         logs = self._logs.get(table) or self._logs.get(family_table(table), {})
         sources = self._sources.get(table, [])
         if not sources:

@@ -51,7 +51,10 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
 
 
 def may_have_served(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
-    """Returns a predicate for whether a version may be in the log, based on file statistics."""
+    """Returns a function that checks whether a model version may appear in the prediction log.
+
+    The check uses only per-file statistics, so it can return false positives.
+    """
     tables = prediction_tables(lake, table_name(family))
     spans = [span for table in tables for span in lake.spans(table, "version")]
     return lambda version: any(span.least <= version <= span.most for span in spans)
@@ -112,7 +115,7 @@ def logged_rows(
 def sample_windows(
     spans: Sequence[ColumnSpan], window: tuple[int, int]
 ) -> Iterator[tuple[int, int]]:
-    """Yields the whole window, or evenly spaced slices if it has too many rows."""
+    """Yields time ranges to read: all of ``window``, or evenly spaced samples if it is large."""
     start, end = window
     rows = sum(span.rows for span in spans if span.least < end and span.most >= start)
     if rows <= MOST_ROWS:
@@ -232,7 +235,7 @@ FamilyFilter = Callable[[str], bool]
 
 
 def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
-    """Finds a request's row in the prediction log. Raises NotFound.
+    """Returns a request's row from the prediction log, or raises NotFound.
 
     Clients choose request ids, so an id may occur in several projects.
     """

@@ -11,9 +11,9 @@ from tondo.features.definitions.views import FeatureView
 
 
 def other_readers(platform: Platform, source: Source) -> dict[str, str]:
-    """Maps each column of a source's table to the other sources and views that read it.
+    """Maps each column in a source's table to the other sources and views that read the column.
 
-    For a source without a schema, only the columns referenced by the source or its views count.
+    A source without a schema reads only the columns that it or its views reference.
     """
     readers = defaultdict[str, set[str]](set)
     with platform.catalog() as catalog:

@@ -24,15 +24,20 @@ def compute(
     platform: Platform,
     library: Library,
     view: str,
-    between: TimeBounds,
+    time_range: TimeBounds,
     rows: int,
     advance: ProgressCallback,
 ) -> ComputedStatistics:
-    """Computes and stores a view's statistics, replacing earlier ones. Raises NotFound."""
+    """Computes a view's statistics and overwrites any stored statistics.
+
+    Raises NotFound if the view does not exist.
+    """
     view = library.view(platform.called(VIEW, view)).name
     advance("joining sampled events", 0, 1)
     plan = resolve(library, f"{view}:*")
-    stats = view_statistics(plan, platform.lake(), platform.clock.now(), between=between, rows=rows)
+    stats = view_statistics(
+        plan, platform.lake(), platform.clock.now(), between=time_range, rows=rows
+    )
     data: ComputedStatistics = {
         "view": stats.view,
         "fingerprint": stats.fingerprint,

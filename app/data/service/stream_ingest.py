@@ -46,7 +46,7 @@ def ingest_stream(
     again: bool,
     advance: ProgressCallback,
     format: Format | None = None,
-    needed: RequiredColumns | None = None,
+    required_columns: RequiredColumns | None = None,
 ) -> IngestResult:
     """Appends files to the source's event log and waits until their rows are in the lake.
 
@@ -60,10 +60,10 @@ def ingest_stream(
         raise BadInput(f"source {source.name!r} has no stream", "Remove --stream.")
     check_no_topic(source)
     lake, cluster = platform.lake(), platform.cluster()
-    source, typed_files, skipped_columns = open_rows(lake, source, files, format, needed)
+    source, typed_files, skipped_columns = open_rows(lake, source, files, format, required_columns)
     folder = platform.home.log / str(source.stream) / "files"
     admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
-    before = _flush_and_count(platform, source)
+    counts_before = _flush_and_count(platform, source)
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
     conflicts = [*_conflict_warnings(lake, source, typed_files)]
     with closing(_open_log(platform, source)) as log:
@@ -72,8 +72,8 @@ def ingest_stream(
             writer, source, typed_files, folder, again=again, progress=advance, admit=admit
         )
     advance("landing", 0, 0)
-    after = _flush_and_count(platform, source)
-    counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
+    counts_after = _flush_and_count(platform, source)
+    counts = {outcome: counts_after[outcome] - counts_before[outcome] for outcome in OUTCOMES}
     violations = _count_rule_violations(lake, source, dead_letter_snapshot)
     has_table = source.table in lake.tables()
     result: IngestResult = {
@@ -106,7 +106,7 @@ def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
     conflicts = find_conflicts(read, source, source.id_columns)
-    yield from conflict_remark(conflicts, source.id_columns, "the first one in the log")
+    yield from conflict_remark(conflicts, source.id_columns, "the first row in the log is used")
     if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
         source_table(source)
     ):
@@ -125,7 +125,10 @@ def _dead_letter_snapshot(lake: Lake, source: Source) -> int | None:
 
 
 def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
-    """Counts the events that each rule rejected since a dead-letter table snapshot."""
+    """Counts dead letters per violated rule, considering only rows added after ``since``.
+
+    ``since`` is a snapshot id of the dead-letter table.
+    """
     latest = _dead_letter_snapshot(lake, source)
     if latest is None or source.expect is None or source.keeps_unexpected:
         return {}

@@ -19,7 +19,7 @@ _POLL_SECONDS = 0.5
 def wait_for(
     fetch: Callable[[], ResourceDocument], condition: str, timeout_s: float, *alternatives: str
 ) -> None:
-    """Polls until a resource's phase or a true condition matches any of the given names.
+    """Polls until a resource reaches the given phase or condition, or one of ``alternatives``.
 
     ``fetch`` returns the current resource document. Raises Unavailable with the reason on timeout.
     """
