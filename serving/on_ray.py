@@ -82,7 +82,7 @@ class PredictorReplica:
         self._catching_up: asyncio.Task[None] | None = None
 
     async def __del__(self) -> None:
-        """Called by Serve once the replica has been drained, and if it could not be built."""
+        """Closes the replica. Serve calls this after draining, or if initialization failed."""
         if not hasattr(self, "_replica"):
             return
         if self._replica.rpc is not None:
@@ -95,9 +95,9 @@ class PredictorReplica:
         return {METRIC: self._busy(), IMPORTANT_MODEL_METRIC: float(is_important)}
 
     async def __serve_build_asgi_app__(self) -> object:
-        """The application that Serve mounts, for requests that do not take the fast lane.
+        """Returns the ASGI app that Serve mounts for requests that do not use the fast path.
 
-        Serve calls this in the event loop that will answer requests.
+        Serve calls this in the event loop that will handle requests.
         """
         loop = asyncio.get_running_loop()
         loop.set_default_executor(ThreadPoolExecutor(initializer=unpin_thread))
@@ -115,15 +115,14 @@ class PredictorReplica:
         return await self._replica.features(*arguments, **options)
 
     async def set_models(self, state: dict[str, Any]) -> list[dict[str, object]]:
-        """Serves a desired state. Returns the status of each model, with any reason for failure."""
+        """Applies a desired state and returns each model's status, including any load error."""
         statuses = await asyncio.to_thread(self._replica.set_models, DesiredState.of(state))
         return [status.data() for status in statuses]
 
     async def status(self) -> list[dict[str, object]]:
         """Returns each model's desired and serving version on this replica.
 
-        The first call also reads the state file, because the replica has missed any state that was
-        sent while it was starting. From then on it receives all of them.
+        The first call also reads the state file, to pick up updates that were sent during startup.
         """
         self._catching_up = self._catching_up or asyncio.create_task(
             asyncio.to_thread(self._replica.catch_up)
@@ -136,15 +135,15 @@ class PredictorReplica:
         asyncio.get_running_loop().call_later(_STOPPING_S, self._replica.set_stopping, False)
 
     async def flush(self) -> LogCounts:
-        """Writes the buffer of the prediction log to the spool. Returns the counts so far."""
+        """Flushes the prediction log to the spool and returns the cumulative row counts."""
         return await asyncio.to_thread(self._replica.flush)
 
     async def busy(self) -> dict[str, int]:
-        """The time (µs) that this replica has spent on each model."""
+        """Returns the time (µs) that this replica has spent on each model."""
         return self._replica.app.admission.busy()
 
     async def outcomes(self, is_direct: bool) -> Report:
-        """Reports request outcomes; with ``is_direct``, only those the front door cannot count."""
+        """Returns request outcome counts. ``is_direct`` omits requests that the proxy counts."""
         admission, now = self._replica.app.admission, SystemClock().now()
         counts = admission.outcomes(is_direct=is_direct)
         return Report(admission.replica, now, [(self._started, now)], counts)
@@ -260,7 +259,7 @@ def _target(
 
 
 def unhealthy() -> str:
-    """Describes the applications that have lost a replica, or returns "" if none has."""
+    """Describes the applications that have lost a replica, or returns "" if all are healthy."""
     names = [
         name
         for name, application in serve_applications().items()
@@ -287,7 +286,7 @@ def are_spread(groups: Iterable[int]) -> bool:
 
 
 def own_replicas() -> dict[str, DedicatedAppStatus]:
-    """The state of the dedicated replicas, by model."""
+    """Returns the status of each model's dedicated replicas."""
     applications = serve_applications().items()
     return {
         n.removeprefix(DEDICATED_PREFIX): _own(app)
@@ -308,7 +307,7 @@ def _own(application: Mapping[str, Any]) -> DedicatedAppStatus:
 
 
 def app_name(group: ReplicaGroup) -> str:
-    """The name of the Serve application for a tier, for a model, or for the shared models."""
+    """Returns the Serve application name for a replica group."""
     if isinstance(group, str):
         return f"{DEDICATED_PREFIX}{group}"
     return f"{APP}-t{group}" if group else APP
@@ -325,7 +324,7 @@ def quiet() -> None:
 
 
 def busy(groups: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
-    """The time (µs) that each replica has spent on each model."""
+    """Returns the time (µs) that each replica has spent on each model."""
     return _call_all(groups, timeout_s, "busy")
 
 
@@ -368,7 +367,7 @@ def take_inputs(
 def set_models(
     places: Iterable[int], desired: DesiredState, timeout_s: float = 60.0
 ) -> list[list[dict[str, object]]]:
-    """Sends a desired state to every replica. Returns the status of each."""
+    """Sends a desired state to every replica and returns their model statuses."""
     return _call_all(places, timeout_s, "set_models", desired.data())
 
 
@@ -390,7 +389,7 @@ def stop_answering(groups: Iterable[int], timeout_s: float = 10.0) -> None:
 def end_other_services(timeout_s: float = 10.0) -> None:
     """Deletes the platform's non-predictor applications and waits for them to stop.
 
-    They write their buffered audit entries when Serve ends them, but not when Ray is stopped.
+    A graceful shutdown lets them flush buffered audit entries, which stopping Ray would discard.
     """
     names = {
         name
@@ -405,13 +404,13 @@ def end_other_services(timeout_s: float = 10.0) -> None:
 
 
 def flush_predictions(groups: Iterable[int], timeout_s: float = 30.0) -> list[LogCounts]:
-    """Writes the log buffers of all replicas to the spool, from which the writer commits them."""
+    """Flushes every replica's prediction log buffer to the spool."""
     return _call_all(groups, timeout_s, "flush")
 
 
 def _call_all(groups: Iterable[int], timeout_s: float, method: str, *args: object) -> list[Any]:
     """Calls a method on all replicas in these groups, and on all dedicated replicas."""
-    results = [answer for group in groups for answer in _call(group, timeout_s, method, *args)]
+    results = [response for group in groups for response in _call(group, timeout_s, method, *args)]
     for model in _with_dedicated():
         # These may end at any moment; the shared replicas then answer for them.
         with suppress(Exception):
@@ -449,8 +448,8 @@ class RayEvents:
         writer = self._writer = self._writer or await asyncio.to_thread(self._find_writer)
         try:
             # In a thread, because copying a large body would block predictions.
-            answer = await asyncio.to_thread(writer.push.remote, source, body, lines, ids)
-            result: Mapping[str, object] = await answer
+            response = await asyncio.to_thread(writer.push.remote, source, body, lines, ids)
+            result: Mapping[str, object] = await response
         except RayTaskError as error:
             raise getattr(error, "cause", error) from None
         except RayError as error:
@@ -473,7 +472,7 @@ class RayEvents:
 class RayExporter:
     """Exports metrics to Ray's Prometheus endpoint.
 
-    Those named ``serve_…`` are Serve's own, which name the application, deployment and replica.
+    Metrics prefixed with ``serve_`` are labeled with the application, deployment and replica.
     """
 
     def __init__(self) -> None:

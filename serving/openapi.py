@@ -39,7 +39,7 @@ def exact_object(**properties: Schema) -> Schema:
 
 
 def type_schema(dtype: str) -> Schema:
-    """The JSON schema of a feature type."""
+    """Returns the JSON schema for a feature type."""
     if dtype.startswith("list<"):
         return {"type": ["array", "null"], "items": type_schema(dtype[5:-1])}
     if dtype.startswith("map<"):
@@ -303,10 +303,10 @@ def _path_parameter(name: str) -> dict[str, Any]:
 
 
 def _success_response(operation: str, responses: Mapping[str, Schema]) -> dict[str, Any]:
-    others = {} if operation == "events" else _extra_content(operation)
+    extra_content = {} if operation == "events" else _extra_content(operation)
     return {
         "description": "Success",
-        "content": {_JSON: {"schema": responses[operation]}, **others},
+        "content": {_JSON: {"schema": responses[operation]}, **extra_content},
     }
 
 
@@ -315,7 +315,7 @@ def _extra_content(operation: str) -> dict[str, Any]:
 
 
 def _error_responses(route: Route) -> dict[str, Any]:
-    """The error statuses that a route can return."""
+    """Returns the OpenAPI error responses for a route."""
     excluded = {405}
     if route.is_open:
         excluded |= {401, 403}
@@ -325,8 +325,8 @@ def _error_responses(route: Route) -> dict[str, Any]:
         excluded |= {404}
     if route.operation != "events":
         excluded |= {409}
-    possible = [status for status in TITLES if status not in excluded]
-    return {str(status): {"$ref": f"#/components/responses/{status}"} for status in possible}
+    statuses = [status for status in TITLES if status not in excluded]
+    return {str(status): {"$ref": f"#/components/responses/{status}"} for status in statuses}
 
 
 def _problem_response(title: str) -> dict[str, Any]:

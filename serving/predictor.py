@@ -73,7 +73,7 @@ class Metrics(Protocol):
         ...
 
     def states(self, states: list[str]) -> None:
-        """Records the states of some features."""
+        """Records the states of served features."""
         ...
 
     def count(self, name: str, **labels: str) -> None:
@@ -115,11 +115,12 @@ _SLOW_CALL_US = 50_000
 class Predictor:
     """Serves prediction and online feature requests.
 
-    ``swap`` replaces what is served. A request in flight keeps the versions it started with.
-    ``degraded`` counts the degraded answers of each model.
+    ``swap`` replaces the served models; in-flight requests keep the versions they started with.
+    ``degraded`` counts degraded responses per model.
 
-    The synchronous methods never wait for a model to load: they raise NotLoaded, and ``answered``
-    loads it and retries. ``may_wait`` is true only in threads that may block on a model's process.
+    Synchronous methods raise NotLoaded rather than wait for a model to load. The ``answered``
+    wrapper loads the model and retries. ``may_wait`` is true only in threads that may block on a
+    model subprocess.
     """
 
     def __init__(
@@ -190,8 +191,8 @@ class Predictor:
         try:
             shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
         except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
-            what = f"a part of the chain {policy.model!r} is not ready: {error.what}"
-            raise Unavailable(what, "Run tondo status to see what it is waiting for.") from None
+            what = f"a model in chain {policy.model!r} is not ready: {error.what}"
+            raise Unavailable(what, "Run tondo status to check the model's deployment.") from None
         run, started = ChainRun(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
             indexes, part_request = run.rows_for(part)
@@ -253,7 +254,7 @@ class Predictor:
         explain: bool,
         parsed: tuple[RequestShape, Rows] | None = None,
     ) -> dict[str, object]:
-        """Predicts with one version. ``parsed`` has rows already parsed for another version."""
+        """Predicts with one model version, reusing the ``parsed`` request if provided."""
         started = perf_counter_ns()
         model, arm = self._ready_model(desired), desired.arm
         request = read_request(body)
@@ -344,12 +345,12 @@ class Predictor:
         }
 
     def evidence(self, name: str) -> dict[str, Any]:
-        """Returns the statistics of a model's arms as JSON data; empty if it has no split."""
+        """Returns per-arm statistics for a model's traffic split, or an empty result if none."""
         trial = self._loaded.trials.get(name)
         return {} if trial is None else trial.data()
 
     def models(self) -> list[dict[str, object]]:
-        """Lists the served models, including the request schema of those in memory."""
+        """Lists the served models, with request schemas for the loaded models."""
         return [
             _describe_model(name, desired, self._models.peek(desired.key))
             for name, desired in sorted(self._loaded.models.items())
@@ -369,22 +370,22 @@ class Predictor:
         desired = self._served_version(name)
         if version and version != str(desired.version):
             raise UnknownModel(
-                f"model {name!r} is not served in version {version}",
+                f"version {version} of model {name!r} is not served",
                 f"Use version {desired.version}.",
             )
         return self._ready_model(desired)
 
     def _served_version(self, name: str) -> DesiredModel:
-        """The version that is served under a name. Raises UnknownModel or DidNotLoad."""
+        """Returns a model's serving version. Raises UnknownModel or DidNotLoad."""
         loaded = self._loaded
         if (desired := loaded.models.get(name)) is not None:
             return desired
         if name in loaded.refused:
-            raise DidNotLoad(f"model {name!r} did not load", "Run: tondo status")
+            raise DidNotLoad(f"model {name!r} failed to load", "Run: tondo status")
         # 404, not 503: only a training run or a rollout helps, and a retry does not.
         if (policy := self.policies.get(name)) is not None and not policy.chain:
             what = f"model {name!r} is not served: its deployment has no version ready yet"
-            raise UnknownModel(what, "To see what it is waiting for, run: tondo status")
+            raise UnknownModel(what, "To check the deployment's progress, run: tondo status")
         raise UnknownModel(
             f"model {name!r} is not served", suggest_names(name, list(loaded.models))
         )
@@ -448,9 +449,10 @@ class Predictor:
         return self._snapshot(loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
 
     def _snapshot(self, loaded: Loaded, held: HeldModels, *, may_wait: bool) -> Predictor:
-        """The predictor for one request, unaffected by later swaps and by eviction of ``held``.
+        """Returns a per-request copy of the predictor that is isolated from later model swaps.
 
-        It is a shallow copy, which shares the cache, log and counters, and a subclass's overrides.
+        Models in ``held`` remain usable after eviction. The copy is shallow, so it shares the
+        cache, log and counters, and preserves subclass overrides.
         """
         snapshot = copy.copy(self)
         snapshot._loaded, snapshot._held, snapshot.may_wait = loaded, held, may_wait

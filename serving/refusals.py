@@ -1,4 +1,4 @@
-"""Counts refused requests in memory, and passes them to the audit log in batches."""
+"""Counts rejected requests in memory and writes them to the audit log in batches."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ WriteRefusals = Callable[[Mapping[Refusal, int]], object]
 
 
 def is_denial(error: BaseException) -> bool:
-    """Whether an error means missing credentials, a missing permission or a used-up quota."""
+    """Whether an error is an authentication, permission or quota failure."""
     return isinstance(error, Unauthorized | Forbidden | QuotaExceeded)
 
 
@@ -54,7 +54,7 @@ class RefusalBuffer:
         self._is_scheduled = False
 
     def add(self, refusal: Refusal) -> None:
-        """Counts one request."""
+        """Records a rejected request."""
         if max(len(refusal.path), len(refusal.reason)) > _MAX_LENGTH:
             path, reason = refusal.path[:_MAX_LENGTH], refusal.reason[:_MAX_LENGTH]
             refusal = refusal._replace(path=path, reason=reason)

@@ -40,10 +40,10 @@ _log = logging.getLogger("tondo.serving")
 
 @dataclass(slots=True)
 class Replica:
-    """A predictor with its model slots, log, metrics, counts, HTTP application and gRPC server.
+    """A serving replica: a predictor with its models, log, metrics, and HTTP and gRPC servers.
 
-    The owner of the event loop must start the gRPC server. ``door`` is an application in front of
-    ``app``, if there is one.
+    The caller that owns the event loop must start the gRPC server. ``door`` is an optional ASGI
+    wrapper around ``app``.
     """
 
     predictor: Predictor
@@ -96,10 +96,10 @@ class Replica:
         explain: bool = False,
         timeout_s: float | None = None,
     ) -> dict[str, object]:
-        """Predicts for a caller in the cluster, with the same rules as over HTTP."""
+        """Serves an in-cluster prediction request, applying the same rules as HTTP."""
 
-        def respond(held: Predictor, call: Call) -> dict[str, object]:
-            return held.predict(model, _parse_body(body), call.id, explain=explain)
+        def respond(predictor: Predictor, call: Call) -> dict[str, object]:
+            return predictor.predict(model, _parse_body(body), call.id, explain=explain)
 
         operation = ServedOperation("handle_predict", respond, is_open=True)
         path = f"/v1/models/{quote(model, safe='')}"
@@ -113,10 +113,10 @@ class Replica:
         explain: bool = False,
         timeout_s: float | None = None,
     ) -> dict[str, object]:
-        """Reads online features for a caller in the cluster, with the same rules as over HTTP."""
+        """Serves an in-cluster feature request, applying the same rules as HTTP."""
 
-        def respond(held: Predictor, call: Call) -> dict[str, object]:
-            return held.features(service, _parse_body(body), call.id, explain=explain)
+        def respond(predictor: Predictor, call: Call) -> dict[str, object]:
+            return predictor.features(service, _parse_body(body), call.id, explain=explain)
 
         operation = ServedOperation("handle_features", respond, is_open=True)
         path = f"/v1/features/{quote(service, safe='')}"
@@ -183,7 +183,7 @@ _SWITCH_INTERVAL_S = 0.0001
 
 
 def tune_interpreter() -> None:
-    """Excludes all existing objects from garbage collection, and makes collections rare.
+    """Freezes existing objects and raises the garbage collection threshold.
 
     Otherwise the collector would scan these objects every few thousand predictions, which takes a
     fifth of the CPU time. Call this before the first request, because the full collection stops the

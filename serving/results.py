@@ -9,7 +9,7 @@ PredictedValue = float | dict[str, float | None] | list[float | None] | None
 
 
 class AnsweringModel(TypedDict):
-    """The model behind a prediction. ``version`` is 0 for a chain or a fallback constant."""
+    """The model that made a prediction. ``version`` is 0 for a chain or a fallback constant."""
 
     family: str
     version: int
@@ -35,7 +35,7 @@ class ServedPosition(TypedDict):
 
 
 class ServedProvenance(TypedDict):
-    """Where a feature value came from; ``tier`` is the cache or store, or null if none was read."""
+    """A feature value's origin. ``tier`` is the cache or store, or null if none was read."""
 
     value: Any
     state: str

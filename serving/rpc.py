@@ -97,7 +97,7 @@ class RpcServer:
         self._server: Any = None
 
     async def start(self) -> int:
-        """Starts listening, and returns the port. Raises Unavailable if the address is not free."""
+        """Starts listening and returns the port. Raises Unavailable if the address is in use."""
         self._server = grpc.aio.server(options=_OPTIONS, maximum_concurrent_rpcs=MAX_IN_FLIGHT)
         # The generated class would log a traceback for every call that is not implemented.
         calls = {
@@ -162,12 +162,12 @@ _CONTENTS = {
 
 
 def read_message(message: Any) -> InferRequest:
-    """Converts a ``ModelInferRequest``. Raises BadInput if it is invalid."""
+    """Parses a gRPC ``ModelInferRequest``. Raises BadInput if it is invalid."""
     raw = message.raw_input_contents
     if raw and len(raw) != len(message.inputs):
         raise BadInput(
-            f"raw_input_contents has {len(raw)} parts for {len(message.inputs)} inputs",
-            "Send one part per input, or put the values in contents.",
+            f"raw_input_contents has {len(raw)} entries for {len(message.inputs)} inputs",
+            "Send one entry per input, or put the values in contents.",
         )
     request = {
         "id": message.id,

@@ -1,7 +1,7 @@
-"""Compares the hit rate of the feature caches with theory, on a simulated clock.
+"""Compares measured and theoretical feature cache hit rates, using a simulated clock.
 
-Requests run through the production code, without Redis and Ray: two replicas with an L1 each, their
-shared L2, and a feature-cache actor in front of a store in memory.
+Requests run through the production code without Redis or Ray. The setup has two replicas with
+separate L1 caches, a shared L2 cache, a cache actor and an in-memory store.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class CountingStore(MemoryStore):
         self.reads = 0
 
     def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
-        """Reads from memory."""
+        """Reads from the in-memory store and counts the read."""
         self.reads += len(entities)
         return super().read(entities, at)
 
@@ -100,14 +100,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return report(
         "cache",
         seed=SEED,
-        baseline="Σ p·λT/(1+λT), the hit rate of a cache with room for all, T = 300 s",
+        baseline="Σ p·λT/(1+λT), the theoretical hit rate of an unbounded cache, T = 300 s",
         values={
             **{f"hit_rate_{rate}": round(hits[rate], 4) for rate in REQUESTS},
             **{f"expected_hit_rate_{rate}": round(expected[rate], 4) for rate in REQUESTS},
             "max_age_s": round(max_age / SECOND, 3),
             "requests": sum(requests.values()),
             "entities": ENTITIES,
-            "started_from": "the formula's stationary state",
+            "started_from": "the theoretical steady state",
         },
         ratios={f"hit_rate_vs_formula_{rate}": hits[rate] / expected[rate] for rate in REQUESTS},
         packages=("numpy",),

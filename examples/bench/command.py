@@ -38,7 +38,9 @@ def bench(
 
 def _profile(name: str | None) -> dict[str, Any]:
     if name != "serving":
-        raise BadInput("only serving supports --profile", "Run: tondo bench serving --profile")
+        raise BadInput(
+            "only the serving benchmark supports --profile", "Run: tondo bench serving --profile"
+        )
     from tondo.examples.bench.serving import run_profile
 
     result = run_profile(platform())

@@ -61,7 +61,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Compares page load times for ``size`` models against a baseline with one model."""
     models = resolve_size(size, MODELS, 1, "models")
     repeats = max(_MIN_REPEATS, _REPEATS * models // MODELS)
-    full, small = (_measure_pages(count, repeats) for count in (models, 1))
+    full_results, baseline_results = (_measure_pages(count, repeats) for count in (models, 1))
     cluster = platform.cluster()
     prediction = None if cluster is None else _measure_viewer_overhead(platform, cluster)
     return report(
@@ -71,15 +71,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "models": models,
             "features": max(1, models // _MODELS_PER_VIEW) * FEATURES_PER_VIEW,
-            **full,
+            **full_results,
             "prediction": prediction,
         },
         ratios={
             **{
-                name: full["pages"][name]["median_ms"] / page["median_ms"]
-                for name, page in small["pages"].items()
+                name: full_results["pages"][name]["median_ms"] / page["median_ms"]
+                for name, page in baseline_results["pages"].items()
             },
-            "memory": full["memory_mb"] / small["memory_mb"],
+            "memory": full_results["memory_mb"] / baseline_results["memory_mb"],
             "prediction": None if prediction is None else prediction["ratio"],
         },
     )
@@ -143,7 +143,7 @@ def _time_page(client: httpx.Client, path: str, server: psutil.Process, repeats:
     Other load on the machine hardly affects the server's CPU time.
     """
     client.get(f"{_HOME}{path}").raise_for_status()
-    times_ms, before = [], cpu_s([server])
+    times_ms, cpu_before = [], cpu_s([server])
     for _ in range(repeats):
         started = time.perf_counter()
         client.get(f"{_HOME}{path}").raise_for_status()
@@ -151,7 +151,7 @@ def _time_page(client: httpx.Client, path: str, server: psutil.Process, repeats:
     return {
         "median_ms": round(float(np.median(times_ms)), 1),
         "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
-        "cpu_ms": round(1_000 * (cpu_s([server]) - before) / repeats, 1),
+        "cpu_ms": round(1_000 * (cpu_s([server]) - cpu_before) / repeats, 1),
     }
 
 
@@ -213,8 +213,12 @@ def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:
             with _simulate_viewers(cluster.http, target.key) if has_viewers else nullcontext():
                 usage = measure_cpu(lambda: open_loop(client, target, _LOAD), groups)
             times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
-    alone, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
-    return {"alone_us": alone, "with_viewers_us": viewers_us, "ratio": round(viewers_us / alone, 3)}
+    baseline_us, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
+    return {
+        "alone_us": baseline_us,
+        "with_viewers_us": viewers_us,
+        "ratio": round(viewers_us / baseline_us, 3),
+    }
 
 
 @contextmanager

@@ -29,9 +29,9 @@ class Cost:
 
 def measure_cpu(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
     """Runs a load test and measures the CPU time used by each process group."""
-    before = {name: cpu_s(group) for name, group in groups.items()}
+    cpu_before = {name: cpu_s(group) for name, group in groups.items()}
     results = load()
-    return Cost(results, {name: cpu_s(groups[name]) - before[name] for name in groups})
+    return Cost(results, {name: cpu_s(groups[name]) - cpu_before[name] for name in groups})
 
 
 def cpu_s(group: Group) -> float:

@@ -29,7 +29,9 @@ def running_cluster(platform: Platform) -> Cluster:
     """Returns the platform's cluster. Raises Unavailable if it is down."""
     cluster = platform.cluster()
     if cluster is None:
-        raise Unavailable("serving needs the platform and a deployed model", "Run tondo demo.")
+        raise Unavailable(
+            "this benchmark requires a running platform and a deployed model", "Run tondo demo."
+        )
     return cluster
 
 
@@ -71,7 +73,7 @@ def measure_rollouts(platform: Platform) -> Json:
             if version.pruned_at is None and version.version != champion
         ]
     if not candidates:
-        raise NotFound(f"{FAMILY} has only one version", "Run tondo demo.")
+        raise NotFound(f"model family {FAMILY} has only one version", "Run tondo demo.")
     deploys, rollbacks = [], []
     with open_model(platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, next_requests(platform, 100), _PAUSE_S).start()

@@ -49,11 +49,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
     runs = resolve_size(size, RUNS, 100, "experiments")
     random = np.random.default_rng(SEED)
     alarms = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
-    worst = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
+    max_rates = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
     return report(
         "experiments",
         seed=SEED,
-        baseline="a t-test at every look; drift where PSI > 0.1",
+        baseline="repeated t-tests; a fixed drift threshold of PSI > 0.1",
         values={
             "runs": runs,
             "units_per_arm": UNITS,
@@ -65,7 +65,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "units_until_found": _units_to_detect(random, min(runs, 500)),
             "drift": [drift(random, runs, *case) for case in itertools.product(SHIFTS, ROWS)],
         },
-        ratios={"false_alarms": worst["always_valid"] / worst["t_test_at_every_unit"]},
+        ratios={"false_alarms": max_rates["always_valid"] / max_rates["t_test_at_every_unit"]},
         packages=("numpy",),
     )
 
@@ -76,9 +76,10 @@ def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str
     for start in range(0, runs, _BATCH_SIZE):
         scores, units = _z_scores(random, draw, min(_BATCH_SIZE, runs - start))
         exceeds = np.abs(scores) > _critical_value()
-        valid = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
+        is_significant = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
         alarms += [
-            each.any(axis=1).sum() for each in (valid, exceeds, exceeds[:, _daily_indexes(exceeds)])
+            each.any(axis=1).sum()
+            for each in (is_significant, exceeds, exceeds[:, _daily_indexes(exceeds)])
         ]
     names = ("always_valid", "t_test_at_every_unit", f"t_test_on_{DAYS}_days")
     return dict(zip(names, (alarms / runs).round(4).tolist(), strict=True))
@@ -92,8 +93,11 @@ def false_mismatch_rates(random: np.random.Generator, runs: int) -> dict[str, fl
         arm_size = random.integers(0, 2, (min(_BATCH_SIZE, runs - start), len(units))).cumsum(
             axis=1
         )
-        beyond = ((2 * arm_size - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
-        flagged += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily_indexes(beyond)])]
+        exceeds_limit = ((2 * arm_size - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
+        flagged += [
+            each.any(axis=1).sum()
+            for each in (exceeds_limit, exceeds_limit[:, _daily_indexes(exceeds_limit)])
+        ]
     names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
     return dict(zip(names, (flagged / runs).round(4).tolist(), strict=True))
 
@@ -102,26 +106,31 @@ def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> di
     """Measures how often a shift of ``shift`` standard deviations is reported as drift."""
     edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
     cdf = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
-    before = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
-    after = random.multinomial(rows, np.diff(cdf), runs)
-    ours = psi_hits = 0
-    for counts in zip(before.tolist(), after.tolist(), strict=True):
-        old, new = (Histogram(edges, tuple(count)) for count in counts)
-        ours += bool(check({"x": old}, {"x": new}).drifted)
-        psi_hits += psi(old, new) > 0.1
-    return {"shift": shift, "rows": rows, "drifted": ours / runs, "psi_above_0.1": psi_hits / runs}
+    reference_counts = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
+    window_counts = random.multinomial(rows, np.diff(cdf), runs)
+    tondo_hits = psi_hits = 0
+    for counts in zip(reference_counts.tolist(), window_counts.tolist(), strict=True):
+        reference, window = (Histogram(edges, tuple(count)) for count in counts)
+        tondo_hits += bool(check({"x": reference}, {"x": window}).drifted)
+        psi_hits += psi(reference, window) > 0.1
+    return {
+        "shift": shift,
+        "rows": rows,
+        "drifted": tondo_hits / runs,
+        "psi_above_0.1": psi_hits / runs,
+    }
 
 
 def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]:
-    """Returns the median units per arm to detect an effect of 0.1 standard deviations.
+    """Returns the median sample size per arm to detect an effect of 0.1 standard deviations.
 
     The t-test runs once, at a sample size chosen to detect this effect with 80% power.
     """
     scores, units = _z_scores(random, METRICS["normal"], runs, EFFECT)
-    valid = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
-    sizes = np.where(valid.any(axis=1), valid.argmax(axis=1) + MIN_UNITS, np.inf)
-    planned = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
-    return {"always_valid": float(np.median(sizes)), "t_test_of_planned_size": round(planned)}
+    is_significant = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
+    sizes = np.where(is_significant.any(axis=1), is_significant.argmax(axis=1) + MIN_UNITS, np.inf)
+    planned_size = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
+    return {"always_valid": float(np.median(sizes)), "t_test_of_planned_size": round(planned_size)}
 
 
 def _z_scores(
@@ -143,9 +152,9 @@ def _z_scores(
     return (means[1] - means[0]) / error, 2 * count[MIN_UNITS - 1 :]
 
 
-def _daily_indexes(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
+def _daily_indexes(test_results: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
     """Returns one evenly spaced index per day, to simulate checking the results daily."""
-    return np.linspace(0, looks.shape[1] - 1, DAYS).astype(np.int64)
+    return np.linspace(0, test_results.shape[1] - 1, DAYS).astype(np.int64)
 
 
 def _critical_value() -> float:

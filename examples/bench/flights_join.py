@@ -85,18 +85,18 @@ def join_flights() -> tuple[Json, float]:
         files = write_sources(Path(folder))
         tables = {name: pq.read_table(files[name]) for name in SOURCES}
     spine = tables["flights"].select(["carrier", "origin", "dest", "tailnum", "departed_at"])
-    joined, ours = measure(lambda: join_in_memory(plan, tables, spine, "departed_at"))
+    joined, tondo_usage = measure(lambda: join_in_memory(plan, tables, spine, "departed_at"))
     expected, seconds = _join_in_sql(tables, spine)
     values = {
         "flights_rows": spine.num_rows,
         "flights_features": len(plan.outputs),
         "flights_values_compared": _compare(plan, joined, expected),
         "flights_mismatches": 0,
-        "flights_rows_per_s": round(spine.num_rows / ours.seconds),
+        "flights_rows_per_s": round(spine.num_rows / tondo_usage.seconds),
         "flights_duckdb_rows_per_s": round(spine.num_rows / seconds),
-        "flights_peak_memory_bytes": ours.peak_memory_bytes,
+        "flights_peak_memory_bytes": tondo_usage.peak_memory_bytes,
     }
-    return values, ours.seconds / seconds
+    return values, tondo_usage.seconds / seconds
 
 
 def _join_in_sql(

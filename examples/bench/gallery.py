@@ -63,7 +63,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     versions = resolve_size(size, VERSIONS, 1_000, "versions")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
-        created = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
+        creation_stats = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
         baseline_rate = _baseline_insert_rate(Path(folder) / "bare.db")
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
             times_ms, cost = measure(lambda: _measure_searches(gallery, versions))
@@ -77,8 +77,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
     except (NotFound, Unavailable) as error:
         rollouts = f"not measured: {error.what}"
 
-    def vs_mlflow(ours: float, name: str) -> float | None:
-        return ours / mlflow[name] if mlflow else None
+    def vs_mlflow(tondo_value: float, name: str) -> float | None:
+        return tondo_value / mlflow[name] if mlflow else None
 
     return report(
         "gallery",
@@ -87,7 +87,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "versions": versions,
             "creators": CREATORS,
-            **created,
+            **creation_stats,
             "bare_creations_per_s": round(baseline_rate),
             **{name: round(ms, 2) for name, ms in times_ms.items()},
             "search_memory_bytes": cost.added_memory_bytes,
@@ -98,8 +98,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "switching": rollouts,
         },
         ratios={
-            "creations_vs_bare_table": created["creations_per_s"] / baseline_rate,
-            "creations_vs_mlflow": vs_mlflow(created["creations_per_s"], "creations_per_s"),
+            "creations_vs_bare_table": creation_stats["creations_per_s"] / baseline_rate,
+            "creations_vs_mlflow": vs_mlflow(creation_stats["creations_per_s"], "creations_per_s"),
             "label_search_vs_mlflow": vs_mlflow(times_ms["label_p99_ms"], "label_p99_ms"),
         },
         packages=("numpy",),
@@ -245,7 +245,7 @@ def _time_resync(folder: Path, deployments: int) -> float:
 
     The in-memory replicas load instantly, so this measures only the control loop.
     """
-    clock, world = SystemClock(), _TimedClusterRuntime()
+    clock, runtime = SystemClock(), _TimedClusterRuntime()
     artifacts, package = LocalArtifacts(folder / "artifacts"), folder / "package"
     package.mkdir(parents=True)
     names = [f"bench.m{number}" for number in range(deployments)]
@@ -261,15 +261,15 @@ def _time_resync(folder: Path, deployments: int) -> float:
             catalog,
             gallery,
             artifacts,
-            world,
+            runtime,
             lambda family, candidate: ValidationVerdict(),
             clock=clock,
             state_file=folder / "serving.json",
         )
         plane.step()
-        world.forget()
+        runtime.forget()
         started = time.perf_counter()
         plane.step()
-    replicas = world.replicas() or ()
+    replicas = runtime.replicas() or ()
     assert all(len(replica) == deployments for replica in replicas), "a replica is missing models"
-    return world.loaded_at - started
+    return runtime.loaded_at - started

@@ -82,7 +82,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return report(
         "gateway",
         seed=0,
-        baseline="a raw Serve echo; LiteLLM's proxy",
+        baseline="a Ray Serve echo app; the LiteLLM proxy",
         values=values,
         ratios=_ratios(requests),
         packages=("ray",),
@@ -152,26 +152,28 @@ def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
 
 
 def _measure_arm(client: Path, arm: Arm) -> dict[str, float]:
-    """Measures one arm with one connection, then with several."""
+    """Load-tests one server with a single connection, then with concurrent connections."""
     target, seconds = arm.target(), _SECONDS / _ROUNDS
     closed_loop(client, target, MAX_CONNECTIONS, 0.2)
-    serial, before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
+    serial, cpu_before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
     parallel = closed_loop(client, target, MAX_CONNECTIONS, seconds)
     return {
         "p50_us": serial["p50_us"],
         "p99_us": serial["p99_us"],
         "requests_per_s": parallel["requests_per_s"],
-        "cpu_us": (cpu_s(arm.processes) - before) / max(1, parallel["requests"]) * 1e6,
+        "cpu_us": (cpu_s(arm.processes) - cpu_before) / max(1, parallel["requests"]) * 1e6,
         "errors": serial["errors"] + parallel["errors"],
     }
 
 
 def _added_latency(requests: Mapping[str, Json]) -> Json:
     """Returns the median latency that the gateway adds on a single connection."""
-    ours = requests["ours"]["p50_us"]
+    gateway_p50_us = requests["ours"]["p50_us"]
     return {
-        "added_median_ms": round((ours - requests["echo"]["p50_us"]) / 1_000, 3),
-        "added_median_over_direct_ms": round((ours - requests["direct"]["p50_us"]) / 1_000, 3),
+        "added_median_ms": round((gateway_p50_us - requests["echo"]["p50_us"]) / 1_000, 3),
+        "added_median_over_direct_ms": round(
+            (gateway_p50_us - requests["direct"]["p50_us"]) / 1_000, 3
+        ),
     }
 
 
@@ -182,14 +184,14 @@ def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
         for name, arm in arms.items()
         if name != "echo"
     }
-    ours, direct = streams["ours"], streams["direct"]
+    gateway, direct = streams["ours"], streams["direct"]
     by_length = {
         "8 words": read_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
         "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
     }
     return {
-        "streams": CONCURRENCY if ours["whole"] == ours["requests"] else 0,
-        "inter_token_p99_ms": round((ours["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
+        "streams": CONCURRENCY if gateway["whole"] == gateway["requests"] else 0,
+        "inter_token_p99_ms": round((gateway["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
         "first_token_ms": {
             length: round(stats["first_p50_us"] / 1_000, 2) for length, stats in by_length.items()
         },
@@ -224,9 +226,9 @@ def _measure_memory(client: Path, gateway: Arm, streams: int) -> Json:
 
 def _ratios(requests: Mapping[str, Json]) -> dict[str, float | None]:
     """Returns the gateway's throughput and CPU time relative to the baselines."""
-    ours, litellm = requests["ours"], requests.get("litellm")
+    gateway, litellm = requests["ours"], requests.get("litellm")
     return {
-        "throughput_vs_echo": ours["requests_per_s"] / requests["echo"]["requests_per_s"],
-        "throughput_vs_litellm": litellm and ours["requests_per_s"] / litellm["requests_per_s"],
-        "cpu_vs_litellm": litellm and ours["cpu_us"] / litellm["cpu_us"],
+        "throughput_vs_echo": gateway["requests_per_s"] / requests["echo"]["requests_per_s"],
+        "throughput_vs_litellm": litellm and gateway["requests_per_s"] / litellm["requests_per_s"],
+        "cpu_vs_litellm": litellm and gateway["cpu_us"] / litellm["cpu_us"],
     }

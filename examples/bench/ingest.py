@@ -74,7 +74,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return report(
         "ingest",
         seed=SEED,
-        baseline="pyarrow, reading the same file and writing it again",
+        baseline="reading and rewriting the same file with pyarrow",
         values={
             "rows": rows,
             "rows_per_s_parquet": round(small_rows / seconds["ingest"]),

@@ -68,8 +68,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         batch = _measure_batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
-        bare, _ = _measure_stream(Path(folder, "bare"), events // _STREAM_DIVISOR, pause_s, VIEW)
-        joined, delays_ms = _measure_stream(
+        without_join, _ = _measure_stream(
+            Path(folder, "bare"), events // _STREAM_DIVISOR, pause_s, VIEW
+        )
+        with_join, delays_ms = _measure_stream(
             Path(folder, "joined"), events // _STREAM_DIVISOR, pause_s, JOINED_VIEW
         )
     return report(
@@ -80,13 +82,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events": events,
             "batch_tondo_seconds": round(batch["tondo"].seconds, 3),
             "batch_duckdb_seconds": round(batch["duckdb"].seconds, 3),
-            "events_per_s": round(events // _STREAM_DIVISOR / joined.seconds),
+            "events_per_s": round(events // _STREAM_DIVISOR / with_join.seconds),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
             "freshness_events_per_s": RATE,
         },
         ratios={
             "batch_time_vs_duckdb": batch["tondo"].seconds / batch["duckdb"].seconds,
-            "stream_rate_vs_no_join": bare.seconds / joined.seconds,
+            "stream_rate_vs_no_join": without_join.seconds / with_join.seconds,
         },
         packages=("duckdb", "numpy", "pyarrow"),
     )
@@ -111,13 +113,15 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
         ingest(lake, source, [folder / f"{source.name}.parquet"])
     pq.write_table(table(events // 10, user=users), folder / "spine.parquet")
     costs = {"tondo": in_new_process(_join, folder), "duckdb": in_new_process(_join_in_sql, folder)}
-    ours, theirs = (
+    tondo_result, duckdb_result = (
         pq.read_table(folder / f"{engine}.parquet").sort_by(
             [("user", "ascending"), ("t", "ascending")]
         )
         for engine in costs
     )
-    compare("price", ours.column("taste__price"), theirs.column("price"), allowed=1e-4)
+    compare(
+        "price", tondo_result.column("taste__price"), duckdb_result.column("price"), allowed=1e-4
+    )
     return costs
 
 

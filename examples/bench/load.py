@@ -48,7 +48,7 @@ class OpenLoop:
 
     @property
     def numbers(self) -> tuple[float, ...]:
-        """The load generator's arguments."""
+        """The command-line arguments for the load generator."""
         return self.connections, self.requests / self.rate, self.rate, SEED, self.words
 
 
@@ -56,7 +56,9 @@ def build_client(folder: Path) -> Path:
     """Compiles the load generator; raises Unavailable if the machine has no C compiler."""
     compiler = shutil.which("cc")
     if compiler is None:
-        raise Unavailable("no C compiler (cc) for the load generator", "Install gcc or clang.")
+        raise Unavailable(
+            "cannot build the load generator: no C compiler (cc) found", "Install gcc or clang."
+        )
     source, client = Path(__file__).with_name("load.c"), folder / "load"
     subprocess.run([compiler, "-O2", "-o", client, source, "-lm"], check=True)
     return client

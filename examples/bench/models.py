@@ -113,30 +113,30 @@ def measure_models(count: int) -> Json:
     with tempfile.TemporaryDirectory() as folder:
         replica = MultiModelReplica(Path(folder), count)
         release_memory()
-        before = resident_bytes()
+        memory_before = resident_bytes()
         start_s = replica.start()
         tune_interpreter()
-        result = _measure(replica, before, start_s)
+        result = _measure(replica, memory_before, start_s)
         replica.slots.close()
         return result
 
 
-def _measure(replica: MultiModelReplica, before: int, start_s: float) -> Json:
+def _measure(replica: MultiModelReplica, memory_before: int, start_s: float) -> Json:
     random = np.random.default_rng(SEED)
     count = len(replica.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
     choices = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
     overall = asyncio.run(_open_loop(replica, _arrivals(random, _RATE, choices.tolist())))
-    memory, counts = resident_bytes() - before, replica.cache.counts()
+    memory, counts = resident_bytes() - memory_before, replica.cache.counts()
     scan = random.permutation(count)[: int(_SCAN * count)].tolist()
     hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
     isolated = asyncio.run(_open_loop(replica, hot))
     mixed_arrivals = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
-    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only=_HOT_MODEL))
+    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only_model=_HOT_MODEL))
     return report(
         "models",
         seed=SEED,
-        baseline="the hottest model, alone in the same replica",
+        baseline="the most requested model, served in isolation",
         values={
             "models": count,
             "requests": len(overall.ms),
@@ -166,11 +166,11 @@ def _measure(replica: MultiModelReplica, before: int, start_s: float) -> Json:
 
 
 async def _open_loop(
-    replica: MultiModelReplica, arrivals: Sequence[tuple[float, int]], only: str = ""
+    replica: MultiModelReplica, arrivals: Sequence[tuple[float, int]], only_model: str = ""
 ) -> Latencies:
     """Sends each request at its scheduled time (seconds) without waiting for earlier responses.
 
-    If ``only`` is set, returns only that model's latencies.
+    If ``only_model`` is set, returns only that model's latencies.
     """
     latencies, cold = list[float](), list[bool]()
     bodies, started = itertools.cycle(replica.bodies), time.perf_counter()
@@ -178,7 +178,7 @@ async def _open_loop(
     async def predict(due: float, model: DesiredModel) -> None:
         is_cold = replica.cache.peek(model.key) is None
         await replica.predict(model.name, next(bodies))
-        if only in ("", model.name):
+        if only_model in ("", model.name):
             latencies.append(1e3 * (time.perf_counter() - started - due))
             cold.append(is_cold)
 

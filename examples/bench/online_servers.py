@@ -119,7 +119,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
         times: Any = client.info("cpu")
         return float(times["used_cpu_user"] + times["used_cpu_sys"])
 
-    values: Json = {"redis_cache": "reads that it answers"}
+    values: Json = {"redis_cache": "cache hits only"}
     for name, plan in plans.items():
         store, clock = MemoryStore(), SystemClock()
         fill(store, plan, events, clock.now())

@@ -55,26 +55,26 @@ Rows = Sequence[dict[str, Any]]
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` events per view. Raises BadInput for fewer than 1,000."""
     events = resolve_size(size, EVENTS, 1_000)
-    flights, fifty, requests = flights_plan(), card_features_plan(), min(REQUESTS, events)
+    flights, card_plan, requests = flights_plan(), card_features_plan(), min(REQUESTS, events)
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Home(Path(folder)).online)
-        cells = sum(fill(store, plan, events, SystemClock().now()) for plan in (flights, fifty))
+        cells = sum(fill(store, plan, events, SystemClock().now()) for plan in (flights, card_plan))
         rows = request_rows(flights, min(2_000, requests))
         gc.collect()
         gc.freeze()  # as a replica does after loading
         l1 = _measure_latencies(flights, store, rows, requests, _TTL_US)
         cold = _measure_latencies(flights, store, rows, requests, 0)
-        bare = _time_raw_lmdb(Path(folder) / "bare", store, flights, rows, requests)
+        raw_lmdb = _time_raw_lmdb(Path(folder) / "bare", store, flights, rows, requests)
         batched = _measure_latencies(
-            fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH
+            card_plan, store, request_rows(card_plan, 2_000), requests // 20, 0, _BATCH
         )
-        http, http_ratio = _measure_http(Path(folder), fifty, 3.0 if size is None else 0.3)
+        http, http_ratio = _measure_http(Path(folder), card_plan, 3.0 if size is None else 0.3)
     gc.unfreeze()
     plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
     return report(
         "online-store",
         seed=SEED,
-        baseline="bare LMDB gets of the same cells; for HTTP a server with a constant answer",
+        baseline="raw LMDB reads of the same cells; an HTTP server with a constant response",
         values={
             "features": len(flights.outputs),
             "views": len(flights.views),
@@ -84,7 +84,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "lmdb_p50_us": cold.at(50),
             "lmdb_p99_us": cold.at(99),
             "lmdb_cpu_us": cold.cpu_us,
-            "bare_lmdb_p50_us": bare.at(50),
+            "bare_lmdb_p50_us": raw_lmdb.at(50),
             "batch100_p50_ms": round(batched.at(50) / 1_000, 2),
             "batch100_p99_ms": round(batched.at(99) / 1_000, 2),
             "batch100_cpu_ms": round(batched.cpu_us / 1_000, 2),
@@ -93,7 +93,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **http,
         },
         ratios={
-            "lmdb_p50_vs_bare_get": cold.at(50) / bare.at(50),
+            "lmdb_p50_vs_bare_get": cold.at(50) / raw_lmdb.at(50),
             "http_throughput_vs_bare": http_ratio,
         },
         packages=("lmdb", "numpy", "uvicorn"),
@@ -162,7 +162,9 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
     save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))
     with replica(folder) as url:
-        ours = closed_loops(client, Target(f"{url}/v1/features/{plan.name}", bodies), seconds)
+        replica_stats = closed_loops(
+            client, Target(f"{url}/v1/features/{plan.name}", bodies), seconds
+        )
     port = free_port()
     command = [
         sys.executable,
@@ -173,12 +175,14 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     ]
     url = f"http://{HOST}:{port}/"
     with run_server([*command, "--no-access-log", "--log-level=warning"], url):
-        bare = closed_loops(client, Target(url, bodies), seconds)
+        echo_stats = closed_loops(client, Target(url, bodies), seconds)
     values = {
         "http": "a replica's handler under uvicorn, without Ray Serve and HAProxy",
-        "http_req_per_s": ours[MAX_CONNECTIONS]["requests_per_s"],
-        "http_p50_us": ours[1]["p50_us"],
-        "http_p99_us": ours[1]["p99_us"],
-        "http_errors": sum(each["errors"] for each in ours.values()),
+        "http_req_per_s": replica_stats[MAX_CONNECTIONS]["requests_per_s"],
+        "http_p50_us": replica_stats[1]["p50_us"],
+        "http_p99_us": replica_stats[1]["p99_us"],
+        "http_errors": sum(each["errors"] for each in replica_stats.values()),
     }
-    return values, ours[MAX_CONNECTIONS]["requests_per_s"] / bare[MAX_CONNECTIONS]["requests_per_s"]
+    return values, replica_stats[MAX_CONNECTIONS]["requests_per_s"] / echo_stats[MAX_CONNECTIONS][
+        "requests_per_s"
+    ]

@@ -59,7 +59,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         client, rows = build_client(folder), _requests(dataset)
         bodies = [orjson.dumps({"request": row}) for row in rows]
         with replica(folder / "home") as url:
-            ours = {
+            tondo_results = {
                 name: closed_loops(
                     client, Target(f"{url}/v1/models/{name}/predict", bodies), _SECONDS
                 )
@@ -68,8 +68,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
         fastapi = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
         mlserver = _measure_mlserver(client, python, folder / "mlserver") if python else None
-    p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
-    throughput = {name: loops[MAX_CONNECTIONS]["requests_per_s"] for name, loops in ours.items()}
+    p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in tondo_results.items()}
+    throughput = {
+        name: loops[MAX_CONNECTIONS]["requests_per_s"] for name, loops in tondo_results.items()
+    }
     return report(
         "pipelines",
         seed=SEED,
@@ -82,7 +84,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "pipeline_p50_ms": round(p50_ms["pipeline"], 3),
             "class_p50_ms": round(p50_ms["nothing"], 3),
             "class_adds_ms": round(p50_ms["nothing"] - p50_ms["pipeline"], 3),
-            "errors": sum(loop["errors"] for loops in ours.values() for loop in loops.values()),
+            "errors": sum(
+                loop["errors"] for loops in tondo_results.values() for loop in loops.values()
+            ),
         },
         ratios={
             "pipeline_vs_fastapi": throughput["pipeline"]
@@ -181,7 +185,7 @@ def _measure_fastapi(
 
 
 def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
-    """Returns the no-op class's requests per second in MLServer, also out of process."""
+    """Returns MLServer's requests per second for the no-op model, run in a worker process."""
     ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
     files = {
         "settings.json": {"host": HOST, "debug": False, **ports},

@@ -59,17 +59,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
             Path(folder, "windowed"), events, events // 10, keys=events // _MANY_PER_KEY
         )
         windowed = _compare_with_duckdb(windowed_input, "windowed")
-    ours = large["tondo"]
+    tondo_stats = large["tondo"]
     return report(
         "point-in-time",
         seed=SEED,
-        baseline="DuckDB, the same answers in SQL; Feast's historical features",
+        baseline="equivalent SQL in DuckDB; Feast's historical feature retrieval",
         values={
             **flights_values,
             "events": events,
             "spine_rows": events // 5,
-            "rows_per_s": round(events // 5 / ours["seconds"]),
-            "peak_memory_bytes": ours["peak_memory_bytes"],
+            "rows_per_s": round(events // 5 / tondo_stats["seconds"]),
+            "peak_memory_bytes": tondo_stats["peak_memory_bytes"],
             "small_peak_memory_bytes": small["tondo"]["peak_memory_bytes"],
             "duckdb_peak_memory_bytes": large["duckdb"]["peak_memory_bytes"],
             "windowed_peak_memory_bytes": windowed["tondo"]["peak_memory_bytes"],
@@ -96,24 +96,26 @@ def _measure_latest(
 ) -> dict[str, Json]:
     """Benchmarks a latest-value join on five columns, with few events per key."""
     data = write_input(folder, events, events // events_per_row, keys=events // _FEW_PER_KEY)
-    results = _compare_with_duckdb(data, "latest", allowed=_MAX_TIE_FRACTION)
+    results = _compare_with_duckdb(data, "latest", max_mismatch_rate=_MAX_TIE_FRACTION)
     if feast_python:
         command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
         results["feast"] = run_engine("Feast", command)
     return results
 
 
-def _compare_with_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> dict[str, Json]:
+def _compare_with_duckdb(
+    data: JoinInput, task: str, max_mismatch_rate: float = 0.0
+) -> dict[str, Json]:
     """Joins with both engines and compares all values; returns the time and memory of each."""
     results, files = {}, {}
     for engine, join in {"tondo": _join, "duckdb": _join_in_sql}.items():
         files[engine] = data.folder / f"{engine}.parquet"
         results[engine] = in_new_process(join, data, task, files[engine])
     names = [output.column for output in plan_for_task(task).outputs]
-    ours = pq.read_table(files["tondo"], columns=names)
-    theirs = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
+    tondo_table = pq.read_table(files["tondo"], columns=names)
+    duckdb_table = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
     for name in names:
-        compare(name, ours.column(name), theirs.column(name), allowed)
+        compare(name, tondo_table.column(name), duckdb_table.column(name), max_mismatch_rate)
     return results
 
 
@@ -159,11 +161,11 @@ def _windowed_sql(data: JoinInput) -> str:
         for width in WINDOWS_H
         for kind, function in _SQL_FUNCTIONS.items()
     )
-    both = f"""
+    union = f"""
         select k, t, x0 as x, null as n from read_parquet('{data.events}')
         union all select k, t, null, n from read_parquet('{data.spine}')"""
     return f"""
-        select * exclude (x) from (select *, {columns} from ({both}) window {windows})
+        select * exclude (x) from (select *, {columns} from ({union}) window {windows})
         where n is not null"""
 
 

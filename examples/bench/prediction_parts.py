@@ -108,7 +108,7 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
     search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
     program = shutil.which("py-spy", path=search_path)
     if program is None:
-        raise Unavailable("profiling requires py-spy", "pip install py-spy")
+        raise Unavailable("profiling requires py-spy", "Run: pip install py-spy")
     command = [program, "record", "--pid", str(pid), "--output", str(file), "--format", "raw"]
     command += ["--duration", str(_SECONDS), "--rate", str(_RATE), "--nolineno"]
     # If py-spy paused threads to sample them, they would all appear active.

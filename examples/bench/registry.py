@@ -10,23 +10,23 @@ from tondo.examples.bench.report import Json
 from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
-    "cache": "the formula for a cache with a time to live",
+    "cache": "the theoretical hit rate of a TTL cache",
     "console": "the same pages with one model",
-    "experiments": "a t-test at every look; PSI > 0.1",
+    "experiments": "repeated t-tests; a fixed drift threshold of PSI > 0.1",
     "gallery": "a bare SQLite table; MLflow",
-    "gateway": "a raw Serve echo; LiteLLM's proxy",
-    "ingest": "pyarrow, reading the same file and writing it again",
+    "gateway": "a Ray Serve echo app; the LiteLLM proxy",
+    "ingest": "reading and rewriting the same file with pyarrow",
     "joined": "DuckDB with two ASOF joins; the same stream without a join",
-    "models": "the hottest model, alone in the same replica",
-    "online-store": "bare LMDB gets; a server without features",
+    "models": "the most requested model, served in isolation",
+    "online-store": "raw LMDB reads; an HTTP server with a constant response",
     "pipelines": "FastAPI with joblib; MLServer",
-    "point-in-time": "DuckDB, the same answers in SQL; Feast",
+    "point-in-time": "equivalent SQL in DuckDB; Feast",
     "scale": "one worker process; a tenth of the rows",
     "serving": "uvicorn with ONNX Runtime; stock Ray Serve",
-    "stream": "a bare loop over the same events, no windows",
+    "stream": "a plain loop over the same events, without windowing",
     "training": "XGBoost without Ray; Optuna in a plain loop",
-    "wide": "the join of the same features",
-    "writers": "events that are sent one by one",
+    "wide": "a point-in-time join of the same features",
+    "writers": "sending events without batching",
 }
 """Each benchmark's baseline. The module with the same name defines ``run``."""
 
@@ -49,5 +49,7 @@ def run_bench(platform: Platform, name: str, size: int | None = None) -> Json:
         result: Json = module.run(platform, size)
     except ModuleNotFoundError as error:
         hint = f"Run pip install {error.name}."
-        raise Unavailable(f"{name} needs {error.name}, which is not installed", hint) from None
+        raise Unavailable(
+            f"benchmark {name} requires {error.name}, which is not installed", hint
+        ) from None
     return result

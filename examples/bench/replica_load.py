@@ -46,10 +46,10 @@ def two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     entities = write_installation(folder)
     single = [orjson.dumps({"entities": row}) for row in entities]
     batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
-    with replica(folder) as first, replica(folder, "nice", "-n", "10") as fourth:
+    with replica(folder) as tier1_url, replica(folder, "nice", "-n", "10") as tier4_url:
         yield TierTargets(
-            Target(f"{first}/v1/models/tier-1/predict", single),
-            Target(f"{fourth}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
+            Target(f"{tier1_url}/v1/models/tier-1/predict", single),
+            Target(f"{tier4_url}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
         )
 
 
@@ -62,9 +62,9 @@ def flood(client: Path, tiers: TierTargets, requests: int) -> Json:
     batch_capacity = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
     capacity = saturate(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
     load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
-    alone, under_flood, completed = [], [], 0
+    without_flood, under_flood, completed = [], [], 0
     for _ in range(_ROUNDS):
-        alone.append(open_loop(client, tiers.first, load))
+        without_flood.append(open_loop(client, tiers.first, load))
         with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _MAX_FLOOD_S))) as stop:
             under_flood.append(open_loop(client, tiers.first, load))
             flood_stats = stop()
@@ -72,9 +72,9 @@ def flood(client: Path, tiers: TierTargets, requests: int) -> Json:
         saturate(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
     return {
         "tier1_requests": requests * _ROUNDS,
-        "tier1_errors": sum(each["errors"] for each in (*alone, *under_flood)),
+        "tier1_errors": sum(each["errors"] for each in (*without_flood, *under_flood)),
         "tier1_requests_per_s": round(load.rate, 1),
-        "tier1_p99_alone_ms": _p99_ms(alone),
+        "tier1_p99_alone_ms": _p99_ms(without_flood),
         "tier1_p99_under_flood_ms": _p99_ms(under_flood),
         "flood_batches_per_s": round(rate, 1),
         "flood_batches_possible_per_s": batch_capacity,

@@ -90,7 +90,7 @@ def measure(
 
     A background thread polls ``memory`` every ``interval_s`` seconds to track the peak.
     """
-    before = peak = memory()
+    memory_before = peak = memory()
     stop = threading.Event()
 
     def watch() -> None:
@@ -108,7 +108,7 @@ def measure(
         stop.set()
         watcher.join()
     peak = max(peak, memory())
-    return result, ResourceUsage(seconds, cpu, peak, peak - before)
+    return result, ResourceUsage(seconds, cpu, peak, peak - memory_before)
 
 
 def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:
@@ -123,4 +123,6 @@ def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:
         raise
     except Exception as error:
         message = f"{work.__name__} failed: {type(error).__name__}: {error}"
-        raise Unavailable(message, "Use a smaller --size if it ran out of memory.") from error
+        raise Unavailable(
+            message, "Use a smaller --size if the process ran out of memory."
+        ) from error

@@ -66,18 +66,19 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         large, small = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
         by_workers = {count: in_new_process(_measure_on_ray, large, count) for count in counts}
-        tenth = in_new_process(_measure_on_ray, small, counts[-1])
+        small_results = in_new_process(_measure_on_ray, small, counts[-1])
         if settings.storage.url:
             servers |= _time_storage_join(settings.storage.url, small)
         if settings.state.url:
             servers |= _measure_postgres_registry(settings.state)
-        landings = _measure_commits(
+        commit_stats = _measure_commits(
             Path(folder, "lake"),
             max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENTS),
         )
     serial, parallel = by_workers[1], by_workers[counts[-1]]
     ratios = {
-        "landing_with_many_snapshots": landings["landing_ms_many"] / landings["landing_ms_few"],
+        "landing_with_many_snapshots": commit_stats["landing_ms_many"]
+        / commit_stats["landing_ms_few"],
         "join_from_storage": None,
     }
     if "join_seconds_storage" in servers:
@@ -85,16 +86,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
     for work in ("join", "materialize"):
         ratios[f"{work}_speedup"] = serial[f"{work}_seconds"] / parallel[f"{work}_seconds"]
         for metric in (f"{work}_seconds", f"{work}_memory_bytes"):
-            ratios[f"{metric}_vs_tenth"] = parallel[metric] / tenth[metric]
+            ratios[f"{metric}_vs_tenth"] = parallel[metric] / small_results[metric]
     return report(
         "scale",
         seed=SEED,
-        baseline="one worker process; a tenth of the rows; few kept snapshots",
+        baseline="one worker process; a tenth of the rows; few retained snapshots",
         values={
             "events": events,
-            **{f"{name}_{n}": value for n, of in by_workers.items() for name, value in of.items()},
-            **{f"tenth_{name}": value for name, value in tenth.items()},
-            **landings,
+            **{
+                f"{name}_{n}": value
+                for n, stats in by_workers.items()
+                for name, value in stats.items()
+            },
+            **{f"tenth_{name}": value for name, value in small_results.items()},
+            **commit_stats,
             **servers,
         },
         ratios=ratios,
@@ -165,10 +170,10 @@ def _measure_commits(folder: Path, snapshots: int) -> Json:
     for _ in range(snapshots + _TIMED_COMMITS):
         append = partial(lake.append, _TABLE.name, rows, digest=str(uuid.uuid4()))
         times.append(1_000 * _seconds(append))
-    few = slice(_SNAPSHOT_COUNTS[0], _SNAPSHOT_COUNTS[0] + _TIMED_COMMITS)
+    early_commits = slice(_SNAPSHOT_COUNTS[0], _SNAPSHOT_COUNTS[0] + _TIMED_COMMITS)
     return {
         "snapshots_kept": snapshots,
-        "landing_ms_few": round(median(times[few]), 2),
+        "landing_ms_few": round(median(times[early_commits]), 2),
         "landing_ms_many": round(median(times[-_TIMED_COMMITS:]), 2),
     }
 
@@ -198,7 +203,7 @@ def _measure_postgres_registry(settings: StateSettings) -> Json:
     )
     _drop(catalog_db, registry_db)  # a killed benchmark may have left them
     try:
-        created = gallery.create_versions(catalog_db, registry_db, _VERSIONS)
+        creation_stats = gallery.create_versions(catalog_db, registry_db, _VERSIONS)
         with SqlGallery(registry_db, SystemClock(), read_only=True) as versions:
             rng, times = random.Random(SEED), []
             for _ in range(_READS):
@@ -208,8 +213,8 @@ def _measure_postgres_registry(settings: StateSettings) -> Json:
     finally:
         _drop(catalog_db, registry_db)
     return {
-        "registry_errors": created["errors"],
-        "registry_creations_per_s": created["creations_per_s"],
+        "registry_errors": creation_stats["errors"],
+        "registry_creations_per_s": creation_stats["creations_per_s"],
         "registry_read_p99_ms": round(float(np.percentile(times, 99)), 2),
     }
 

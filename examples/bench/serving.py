@@ -65,30 +65,30 @@ def run(platform: Platform, size: int | None = None) -> Json:
     scale = min(1.0, requests / REQUESTS)
     p99_requests = max(2_000, round(scale * 5_000))
     cluster = running_cluster(platform)
-    package, ours = _load_champion(platform), deployed_target(platform)
+    package, tondo_target = _load_champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         client = build_client(folder)
         baselines = _baselines(package, folder, platform.settings.bench.mlserver_python)
-        loops, values = {"ours": closed_loops(client, ours, _SECONDS)}, Json()
+        loops, values = {"ours": closed_loops(client, tondo_target, _SECONDS)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
                 loops[name] = closed_loops(client, baseline.target, _SECONDS)
                 values |= _measure_baseline(client, name, baseline.target, process, loops[name])
         groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
-        values |= measure_sustained_load(client, ours, groups, requests)
+        values |= measure_sustained_load(client, tondo_target, groups, requests)
         sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(sizes)
-        values |= measure_formats(client, _batch_targets(package, ours), groups["replicas"])
+        values |= measure_formats(client, _batch_targets(package, tondo_target), groups["replicas"])
         with two_tiers(folder / "tiers", _BATCH) as tiers:
             values |= flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
     multi_model = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
-    our_runs = loops["ours"].values()
+    tondo_runs = loops["ours"].values()
     return report(
         "serving",
         seed=SEED,
-        baseline="bare uvicorn with ONNX Runtime, and stock Ray Serve, features given",
+        baseline="uvicorn with ONNX Runtime, and stock Ray Serve, without feature lookups",
         values={
             **{
                 f"{name}_{connections}": result
@@ -96,12 +96,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 for connections, result in results.items()
             },
             **values,
-            "requests": sum(each["requests"] for each in our_runs) + values["open_loop_requests"],
-            "errors": sum(each["errors"] for each in our_runs) + values["open_loop_errors"],
+            "requests": sum(each["requests"] for each in tondo_runs) + values["open_loop_requests"],
+            "errors": sum(each["errors"] for each in tondo_runs) + values["open_loop_errors"],
             "many_models": multi_model["models"],
             "many_models_p95_ms": multi_model["p95_ms"],
             "cold_load_p99_ms": multi_model["cold_p99_ms"],
-            "steps_us": _time_steps(platform, ours),
+            "steps_us": _time_steps(platform, tondo_target),
         },
         ratios={
             **_ratios(loops),
@@ -184,7 +184,7 @@ def _measure_baseline(
     """Measures a baseline server's CPU time and tail latency under load."""
     requests = round(loops[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
     load = measure_sustained_load(
-        client, target, {"server": process_tree(process)}, requests, part=1
+        client, target, {"server": process_tree(process)}, requests, peak_divisor=1
     )
     metrics = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
     values = {f"{name}_{metric}": load[metric] for metric in metrics}
@@ -197,24 +197,29 @@ def _measure_baseline(
 
 
 def measure_sustained_load(
-    client: Path, target: Target, groups: Mapping[str, Group], requests: int, part: int = 20
+    client: Path, target: Target, groups: Mapping[str, Group], requests: int, peak_divisor: int = 20
 ) -> Json:
     """Measures CPU time at peak throughput and latency at half of that rate.
 
-    The peak is measured with ``requests // part`` requests. ``groups`` lists the server's
+    The peak is measured with ``requests // peak_divisor`` requests. ``groups`` lists the server's
     processes.
     """
-    full = measure_cpu(lambda: saturate(client, target, requests // part, MAX_CONNECTIONS), groups)
-    rate = full.measured["requests_per_s"] / 2
+    peak_load = measure_cpu(
+        lambda: saturate(client, target, requests // peak_divisor, MAX_CONNECTIONS), groups
+    )
+    rate = peak_load.measured["requests_per_s"] / 2
     steal_s = _steal_time_s()
-    half = open_loop(client, target, OpenLoop(rate, requests))
+    half_load = open_loop(client, target, OpenLoop(rate, requests))
     steal_s = _steal_time_s() - steal_s
-    cpu_us = {name: full.us_per_request(name) for name in groups}
+    cpu_us = {name: peak_load.us_per_request(name) for name in groups}
     return {
-        "open_loop_requests": half["requests"],
-        "open_loop_errors": half["errors"],
+        "open_loop_requests": half_load["requests"],
+        "open_loop_errors": half_load["errors"],
         "open_loop_requests_per_s": round(rate, 1),
-        **{f"open_loop_{name}_ms": half[f"{name}_us"] / 1_000 for name in ("p50", "p95", "p99")},
+        **{
+            f"open_loop_{name}_ms": half_load[f"{name}_us"] / 1_000
+            for name in ("p50", "p95", "p99")
+        },
         "open_loop_stolen_cpu_s": round(steal_s, 2),
         "cpu_us_per_prediction": round(sum(cpu_us.values()), 1),
         **{f"{name}_cpu_us_per_prediction": us for name, us in cpu_us.items()},
@@ -231,13 +236,13 @@ def _steal_time_s() -> float:
 
 def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
     """Returns Tondo's throughput and latency relative to the baselines."""
-    ours, bare = loops["ours"], loops["bare"]
+    tondo_stats, bare_stats = loops["ours"], loops["bare"]
     return {
-        "throughput_vs_bare_1": ours[1]["requests_per_s"] / bare[1]["requests_per_s"],
-        "p50_vs_bare": ours[1]["p50_us"] / bare[1]["p50_us"],
-        "p99_vs_bare": ours[1]["p99_us"] / bare[1]["p99_us"],
+        "throughput_vs_bare_1": tondo_stats[1]["requests_per_s"] / bare_stats[1]["requests_per_s"],
+        "p50_vs_bare": tondo_stats[1]["p50_us"] / bare_stats[1]["p50_us"],
+        "p99_vs_bare": tondo_stats[1]["p99_us"] / bare_stats[1]["p99_us"],
         **{
-            f"throughput_vs_{name}": ours[MAX_CONNECTIONS]["requests_per_s"]
+            f"throughput_vs_{name}": tondo_stats[MAX_CONNECTIONS]["requests_per_s"]
             / baseline[MAX_CONNECTIONS]["requests_per_s"]
             for name, baseline in loops.items()
             if name != "ours"
@@ -245,14 +250,14 @@ def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
     }
 
 
-def _batch_targets(package: Package, ours: Target) -> dict[str, Target]:
+def _batch_targets(package: Package, tondo_target: Target) -> dict[str, Target]:
     """Returns a multi-row load test target for each wire format."""
     columns = list(input_names(package.manifest.columns))
     matrix: Any = package.prepare_table(package.samples())
-    url = ours.url.replace("/v1/", "/v2/").replace("/predict", "/infer")
-    requests = [orjson.loads(body) for body in ours.bodies]
-    return infer_targets(url, ours.key, columns, matrix) | predict_targets(
-        ours.url, ours.key, requests
+    url = tondo_target.url.replace("/v1/", "/v2/").replace("/predict", "/infer")
+    requests = [orjson.loads(body) for body in tondo_target.bodies]
+    return infer_targets(url, tondo_target.key, columns, matrix) | predict_targets(
+        tondo_target.url, tondo_target.key, requests
     )
 
 
@@ -271,5 +276,5 @@ def _load_champion(platform: Platform) -> Package:
         try:
             version = gallery.get(FAMILY, CHAMPION)
         except NotFound as error:
-            raise NotFound(error.what, "Run tondo demo to train and deploy one.") from None
+            raise NotFound(error.what, "Run tondo demo to train and deploy a model.") from None
     return load_package(platform.artifacts().path(version.digest), version.digest)

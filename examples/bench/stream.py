@@ -80,11 +80,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
         cells, state = worker.sizes()
         worker.close()
         from_arrow = _measure_arrow(root / "arrow", payments, events, pause_s)
-        bare, avro_s = _measure_baseline(payments.rows(events)), topics.get("avro")
+        baseline_usage, avro_s = _measure_baseline(payments.rows(events)), topics.get("avro")
     return report(
         "stream",
         seed=SEED,
-        baseline="a loop over the same JSON that keeps five running numbers per entity, without "
+        baseline="a loop over the same JSON with five running aggregates per entity, without "
         "windows, exact sums or storage",
         values={
             "log": log_kind,
@@ -105,8 +105,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         ratios={
             "topic_rate_vs_own_log": from_json.seconds / topics["json"],
             "avro_topic_rate_vs_own_log": avro_s and from_json.seconds / avro_s,
-            "json_time_vs_bare_loop": from_json.seconds / bare.seconds,
-            "arrow_time_vs_bare_loop": from_arrow.seconds / bare.seconds,
+            "json_time_vs_bare_loop": from_json.seconds / baseline_usage.seconds,
+            "arrow_time_vs_bare_loop": from_arrow.seconds / baseline_usage.seconds,
         },
         packages=("numpy", "pyarrow", "lmdb"),
     )
@@ -188,14 +188,14 @@ class BenchWorker:
         threading.Thread(target=produce, daemon=True).start()
         delays_ms, throttle = list[float](), FlushThrottle(self._pause_s / 2)
         while len(delays_ms) < batches:
-            before = SystemClock().now() - self._settling_us
-            is_behind = self._processor.step(before=before) > 0
+            cutoff = SystemClock().now() - self._settling_us
+            is_behind = self._processor.step(before=cutoff) > 0
             if not throttle.is_due(is_behind):
                 continue
             self._processor.flush()
             now = time.perf_counter()
-            new, offset = appended[len(delays_ms) :], self._processor.offset
-            delays_ms += [1_000 * (now - due) for end, due in new if end <= offset]
+            pending, offset = appended[len(delays_ms) :], self._processor.offset
+            delays_ms += [1_000 * (now - due) for end, due in pending if end <= offset]
             if not is_behind:
                 time.sleep(self._pause_s)
         return delays_ms

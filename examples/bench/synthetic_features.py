@@ -1,7 +1,7 @@
 """Synthetic online features for benchmarks: the flights example and 50 card features.
 
-There are as many flights as New York's airports have in a day, with the example's views, entities
-and windows. Every view has a tail up to six hours ago, and a head with the rest.
+The flight volume matches one day at New York's airports, and uses the example's views, entities and
+windows. In each view, the head covers the last six hours and the tail covers older events.
 """
 
 from __future__ import annotations

@@ -59,5 +59,5 @@ class Payments:
         return self.rows(_HISTORY_EVENTS * self.entities, _DAY_US)
 
     def version(self, view: FeatureView = VIEW) -> Version:
-        """Returns an online version of ``view`` whose cut is the current time."""
+        """Returns an online version of ``view`` with its head/tail cutoff at the current time."""
         return Version(view_id(view), 1, self._clock.now(), 1)

@@ -41,38 +41,38 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """
     rows, cluster = resolve_size(size, ROWS, 1_000, "rows"), platform.cluster()
     if cluster is None:
-        raise Unavailable("Ray Train needs the platform", "Run tondo up.")
+        raise Unavailable("the training benchmark requires a running platform", "Run tondo up.")
     from tondo.training.on_ray import RayTrainer
 
     connect(cluster)
     root = platform.home.training / "bench"
     root.mkdir(parents=True, exist_ok=True)
-    baselines = ["XGBoost in one process on the same files, the same rounds and threads"]
+    baselines = ["single-process XGBoost with the same files, rounds and threads"]
     with tempfile.TemporaryDirectory(dir=root) as scratch:
         folder = Path(scratch)
         job, runs = _create_job(folder, rows), folder / "runs"
-        ours, plain = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
+        ray_timing, plain_timing = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
         two_cores = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
         two_workers = _time_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
         values = {
-            "overhead_s": round(ours.seconds - plain.seconds, 3),
-            "ray_s": round(ours.seconds, 3),
-            "plain_s": round(plain.seconds, 3),
-            "round_ms": round(1_000 * ours.round_seconds, 3),
-            "plain_round_ms": round(1_000 * plain.round_seconds, 3),
+            "overhead_s": round(ray_timing.seconds - plain_timing.seconds, 3),
+            "ray_s": round(ray_timing.seconds, 3),
+            "plain_s": round(plain_timing.seconds, 3),
+            "round_ms": round(1_000 * ray_timing.round_seconds, 3),
+            "plain_round_ms": round(1_000 * plain_timing.round_seconds, 3),
             "rounds": job.rounds,
             "two_workers_s": round(two_workers.seconds, 3),
         }
         ratios = {
-            "round_time_vs_plain_xgboost": ours.round_seconds / plain.round_seconds,
+            "round_time_vs_plain_xgboost": ray_timing.round_seconds / plain_timing.round_seconds,
             "two_workers_vs_one": two_workers.round_seconds / two_cores.round_seconds,
         }
         if not is_missing("torch"):
             speed, plain_speed = compare_network(job)
             values |= {"network_rows_per_s": speed, "plain_network_rows_per_s": plain_speed}
             ratios["network_speed_vs_plain_loop"] = speed / plain_speed
-            baselines.append("a plain loop in PyTorch")
+            baselines.append("a plain PyTorch training loop")
         if not is_missing("optuna"):
             job = _create_job(folder, min(rows, SEARCH_ROWS))
             search = compare_search(job, folder / "search")
@@ -159,7 +159,7 @@ def _time_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
 
 def _time_plain_fit(job: TrainingJob) -> _Duration:
     stopwatch = _Stopwatch()
-    fixed = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
+    fixed_parameters = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
     matrices = read_matrices(job.train, job.validate, job.threads)
-    fit(matrices, {**job.parameters, **fixed}, job.rounds, callbacks=[stopwatch])
+    fit(matrices, {**job.parameters, **fixed_parameters}, job.rounds, callbacks=[stopwatch])
     return stopwatch.stop()

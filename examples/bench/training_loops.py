@@ -39,15 +39,15 @@ def compare_network(job: TrainingJob) -> tuple[int, int]:
     job = replace(job, parameters={}, rounds=_EPOCHS, early_stopping=0, report_every=_EPOCHS)
     rows = _EPOCHS * len(read_split(job.train)[1])
     _train_plain_network(replace(job, rounds=1))  # warm up: PyTorch loads many modules lazily
-    ours = plain = 0.0
+    tondo_rate = plain_rate = 0.0
     for _ in range(_REPEATS):
         started = time.perf_counter()
         TorchTrainer().fit(job, silent)
         fit_end = time.perf_counter()
         _train_plain_network(job)
-        ours = max(ours, rows / (fit_end - started))
-        plain = max(plain, rows / (time.perf_counter() - fit_end))
-    return round(ours), round(plain)
+        tondo_rate = max(tondo_rate, rows / (fit_end - started))
+        plain_rate = max(plain_rate, rows / (time.perf_counter() - fit_end))
+    return round(tondo_rate), round(plain_rate)
 
 
 def _train_plain_network(job: TrainingJob) -> None:
@@ -91,10 +91,10 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
     search_end = time.perf_counter()
     _run_plain_search(job)
-    plain = time.perf_counter() - search_end
+    plain_s = time.perf_counter() - search_end
     return {
         "search_s": round(search_end - started, 3),
-        "plain_search_s": round(plain, 3),
+        "plain_search_s": round(plain_s, 3),
         "trials": _TRIALS,
     }
 
@@ -128,7 +128,7 @@ def _run_plain_search(job: TrainingJob) -> None:
 
     optuna.logging.set_verbosity(optuna.logging.WARNING)
     matrices = read_matrices(job.train, job.validate, job.threads)
-    fixed = {**job.parameters, "nthread": job.threads, "eval_metric": job.metric}
+    fixed_parameters = {**job.parameters, "nthread": job.threads, "eval_metric": job.metric}
 
     def objective(trial: Any) -> float:
         settings = {
@@ -136,7 +136,7 @@ def _run_plain_search(job: TrainingJob) -> None:
             "learning_rate": trial.suggest_float("learning_rate", 0.01, 0.3, log=True),
             "subsample": trial.suggest_float("subsample", 0.5, 1.0),
         }
-        booster = fit(matrices, fixed | settings, job.rounds)
+        booster = fit(matrices, fixed_parameters | settings, job.rounds)
         return float(booster.best_score)
 
     sampler = optuna.samplers.TPESampler(seed=job.seed)

@@ -63,7 +63,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return report(
         "wide",
         seed=SEED,
-        baseline="the join of the same features, for a row at each event",
+        baseline="a point-in-time join of the same features, with one row per event",
         values={
             "events": events,
             "features": len(VIEW.features),

@@ -52,7 +52,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     return report(
         "writers",
         seed=SEED,
-        baseline="events sent one by one",
+        baseline="sending events without batching",
         values={
             "events": count,
             "event_cpu_us": round(events.cpu_us, 2),

@@ -36,8 +36,8 @@ class CacheUsage(Result):
     def lines(self) -> tuple[str, ...]:
         """Report lines showing the hits per cache tier in each round."""
         rounds = (
-            f"{when}: {', '.join(f'{tier} {count:,}' for tier, count in tiers.items())}"
-            for when, tiers in self.tiers.items()
+            f"{round_name}: {', '.join(f'{tier} {count:,}' for tier, count in tiers.items())}"
+            for round_name, tiers in self.tiers.items()
         )
         return (*rounds, *(f"{cache} never answered" for cache in self.idle))
 
@@ -64,8 +64,10 @@ def exercise_caches(stage: DemoContext, period: Period) -> CacheUsage:
                 client, bodies, end + 4 * MINUTE
             )
     caches = {"L1": online.cache_s, "L2": redis, "cache actor": online.cache_actors}
-    used = {tier for counts in tiers.values() for tier in counts}
-    return CacheUsage(tiers, [name for name, is_on in caches.items() if is_on and name not in used])
+    used_tiers = {tier for counts in tiers.values() for tier in counts}
+    return CacheUsage(
+        tiers, [name for name, is_on in caches.items() if is_on and name not in used_tiers]
+    )
 
 
 def _count_tier_hits(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:

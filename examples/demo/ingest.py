@@ -33,8 +33,8 @@ class ApplyStepResult(Result):
     @property
     def lines(self) -> tuple[str, ...]:
         """A report line with the total and changed resource counts."""
-        changes = f"{self.changed} new or changed" if self.changed else "all applied already"
-        return (f"{self.resources} definitions and resources of examples/flights: {changes}",)
+        changes = f"{self.changed} new or changed" if self.changed else "all up to date"
+        return (f"{self.resources} definitions and resources in examples/flights: {changes}",)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +54,8 @@ class IngestStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """Report lines with the added, total and rejected row counts."""
         tables = ", ".join(f"{name} {count:,}" for name, count in self.rows.items())
-        new = sum(self.added.values())
-        added = f"{new:,} rows added" if new else "the files were ingested before"
+        new_rows = sum(self.added.values())
+        added = f"{new_rows:,} rows added" if new_rows else "the files were already ingested"
         rejected = [f"{self.rejected:,} rows were rejected"] if self.rejected else []
         return (added, tables, *rejected)
 
@@ -72,7 +72,7 @@ def apply_definitions(stage: DemoContext) -> ApplyStepResult:
 
 def fill_lake(stage: DemoContext) -> IngestStepResult:
     """Writes the example's files and ingests them, one snapshot per table."""
-    stage.advance("prepare the flights of 2013", 0, 0)
+    stage.advance("preparing the 2013 flight data", 0, 0)
     files = write_sources(stage.sources)
     lake, library = stage.platform.lake(), stage.platform.library()
     reports = {name: _ingest(stage, name, files[name]) for name in SOURCES}

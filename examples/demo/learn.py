@@ -63,7 +63,7 @@ class TrainStepResult(Result):
 class CompareStepResult(Result):
     """Training times for Ray Train and plain XGBoost, and the validation AUC.
 
-    Missing the goal is not a failure.
+    Exceeding the overhead target does not fail the step.
     """
 
     ray_seconds: float
@@ -78,7 +78,7 @@ class CompareStepResult(Result):
         goal = "within" if overhead <= _OVERHEAD_GOAL_S else "beyond"
         return (
             f"XGBoost on Ray Train {self.ray_seconds:.1f} s, plain {self.plain_seconds:.1f} s: "
-            f"{overhead:+.1f} s, {goal} the goal of {_OVERHEAD_GOAL_S:.0f} s",
+            f"{overhead:+.1f} s, {goal} the {_OVERHEAD_GOAL_S:.0f} s target",
         )
 
 
@@ -112,15 +112,15 @@ def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
 
 def compare(stage: DemoContext, version: TrainStepResult) -> CompareStepResult:
     """Trains on the same files with plain XGBoost, including the time to read them."""
-    stage.advance("plain XGBoost on the same files", 0, 0)
+    stage.advance("training the plain XGBoost baseline", 0, 0)
     model = load_model(find_model(FAMILY, [PROJECT]))
     data = stage.platform.home.training / version.run / "data"
-    fixed = {"nthread": model.resources.cpus, "seed": model.seed, "eval_metric": "auc"}
+    fixed_parameters = {"nthread": model.resources.cpus, "seed": model.seed, "eval_metric": "auc"}
     started = time.perf_counter()
     matrices = read_matrices(
         data / "train.parquet", data / "validate.parquet", model.resources.cpus
     )
-    parameters = {"objective": model.objective, **model.parameters, **fixed}
+    parameters = {"objective": model.objective, **model.parameters, **fixed_parameters}
     booster = fit(matrices, parameters, model.rounds, model.early_stopping)
     return CompareStepResult(
         ray_seconds=version.training_seconds,

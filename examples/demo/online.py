@@ -74,7 +74,7 @@ class ServeStepResult(Result):
         return (
             f"deployed in {self.steady_s:.1f} s; {FAMILY}:{self.version} predicts "
             f"{self.prediction:.4f} (degradation level {self.level})",
-            f"{self.since_up_s:.1f} s after the start of `tondo up`, with ingestion and training",
+            f"{self.since_up_s:.1f} s after `tondo up` started, including ingestion and training",
         )
 
 
@@ -113,12 +113,12 @@ def serve(stage: DemoContext, up_since: float, period: Period) -> ServeStepResul
 
 
 def first_prediction(stage: DemoContext, period: Period) -> tuple[TimedResponse, float]:
-    """Returns the champion's first prediction and when serving started (monotonic, s)."""
+    """Returns the champion's first prediction and the monotonic time when serving started."""
     (request,) = first_requests(stage, period, 1, period.start)
     wait_until_served(stage)
-    steady = time.monotonic()
+    serving_since = time.monotonic()
     with open_model(stage.platform, FAMILY) as predict:
-        return predict(request), steady
+        return predict(request), serving_since
 
 
 def wait_until_served(stage: DemoContext) -> int:
@@ -126,7 +126,9 @@ def wait_until_served(stage: DemoContext) -> int:
     stage.advance("waiting for the deployment", 0, 0)
     champion = stage.champion()
     if champion is None:
-        raise Unavailable(f"{FAMILY} has no champion", "Check the training run's report.")
+        raise Unavailable(
+            f"model family {FAMILY} has no champion", "Check the training run's report."
+        )
 
     deadline = time.monotonic() + _DEPLOY_TIMEOUT_S
     while True:

@@ -1,9 +1,10 @@
 """Applies a desired state to a replica without downtime.
 
-A new version is loaded and verified before it replaces the old one. If that fails, the old version
-continues to serve and the status has the reason. Models without a previous version are loaded in
-order of their tier until the memory for models is full, and the others on demand. The previous
-version stays in memory while there is room, so that a rollback is immediate.
+A new version is loaded and verified before it replaces the old version. If that fails, the old
+version keeps serving and the status reports the error.
+
+New models are loaded in tier order until the memory budget is used up; the rest load on demand. The
+previous version stays in memory if there is room, so rollbacks are immediate.
 """
 
 from __future__ import annotations
@@ -72,11 +73,11 @@ class _Slot:
 
 
 class ModelSlots:
-    """Makes a predictor serve a desired state. It blocks, so do not call it in the event loop.
+    """Applies desired states to a predictor. Methods block, so call them off the event loop.
 
-    ``cache`` is the cache that the predictor uses. ``foresee`` is called for models that will be
-    loaded on demand, and can import their libraries in advance. Models with another ``place`` are
-    loaded only if this replica receives a request for them.
+    ``cache`` is the predictor's model cache. ``foresee`` is called for each lazily loaded model,
+    and can import its libraries in advance. Models assigned to another replica group (see
+    ``place``) are loaded only if this replica receives a request for them.
     """
 
     def __init__(
@@ -100,7 +101,7 @@ class ModelSlots:
 
     @property
     def desired(self) -> DesiredState:
-        """The newest state that this replica has received."""
+        """The latest desired state that this replica has received."""
         return self._desired
 
     def apply(self, desired: DesiredState) -> list[SlotStatus]:
@@ -129,9 +130,9 @@ class ModelSlots:
         The cache applies backoff. A retry does not block new desired states.
         """
         with self._retrying:
-            failed = {status.name for status in self._statuses() if status.needs_retry}
+            failed_models = {status.name for status in self._statuses() if status.needs_retry}
             has_loaded = False
-            for model in (model for model in self._desired.models if model.name in failed):
+            for model in (model for model in self._desired.models if model.name in failed_models):
                 try:
                     self._cache.load(with_size(model)).result()
                     has_loaded = True
@@ -156,13 +157,13 @@ class ModelSlots:
     def _advance_slot(self, slot: _Slot, desired: DesiredModel) -> _Slot:
         if not self._place.has(desired.name, desired.tier):
             return _Slot(desired)
-        before = slot.current
-        is_same = before is not None and before.key == desired.key
+        old_version = slot.current
+        is_same = old_version is not None and old_version.key == desired.key
         # A model that has moved to tier 1 must be loaded before the first request for it.
         if is_same and (desired.tier != PINNED_TIER or self._cache.peek(desired.key) is not None):
             return _Slot(desired, slot.previous)
         is_optional = desired.tier != PINNED_TIER and desired.arm in (CURRENT, SHADOW)
-        if before is None and is_optional and not self._cache.fits(desired):
+        if old_version is None and is_optional and not self._cache.fits(desired):
             self._foresee(desired)
             return _Slot(desired)
         try:
@@ -170,15 +171,12 @@ class ModelSlots:
         except Exception as error:
             _log.error("model refused", exc_info=error, extra={"model": desired.name})
             return replace(slot, reason=reason_of(error), transient=is_transient(error))
-        return _Slot(desired, slot.previous if is_same else before)
+        return _Slot(desired, slot.previous if is_same else old_version)
 
     def _prune_cache(
         self, slots: Mapping[str, _Slot], incoming: Sequence[DesiredModel] = ()
     ) -> None:
-        """Evicts unneeded models, and pins those that must always be in memory.
-
-        These are the models of tier 1, and all versions between which requests are divided.
-        """
+        """Evicts unneeded models, and pins tier 1 models and versions in a traffic split."""
         current = [slot.current for slot in slots.values() if slot.current is not None]
         previous = [slot.previous for slot in slots.values() if slot.previous is not None]
         local = [
@@ -199,8 +197,8 @@ class ModelSlots:
             # The current definition replaces that of a model which happens to be in memory.
             services[service.plan.service] = service
         current = {model.name for model in desired.models if model.arm == CURRENT}
-        refused = frozenset(current - models.keys())
-        return Loaded(models, services, refused, self._build_trials(desired.splits, models))
+        failed_models = frozenset(current - models.keys())
+        return Loaded(models, services, failed_models, self._build_trials(desired.splits, models))
 
     def _build_trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
         """Returns a trial for each split, reusing the trials of unchanged splits."""

@@ -1,4 +1,4 @@
-"""A circuit breaker for broken models that client requests alone cannot trip.
+"""A model circuit breaker that is tripped by health checks rather than by client requests.
 
 Failed or slow requests may be the client's fault, so they only trigger a health check. The check
 scores the model's sample row, and its result suspends or resumes the model.
@@ -31,10 +31,10 @@ T = TypeVar("T")
 
 
 class WatchedModels:
-    """Calls models for all interfaces, and suspends those that are broken.
+    """Routes model calls through a circuit breaker that suspends broken models.
 
-    A model has a record from its first failure or late answer until its last 32 calls were good. A
-    model without a ``check`` is judged by its requests alone.
+    A model is tracked from its first failed or slow call until 32 consecutive calls succeed in
+    time. If a model has no health check, request failures alone can suspend it.
     """
 
     def __init__(self, clock: Clock, policies: Policies) -> None:
@@ -49,7 +49,7 @@ class WatchedModels:
         return models
 
     def call(self, name: str, check: Check | None, work: Callable[..., T], *arguments: object) -> T:
-        """Calls a model. Raises Unavailable at once while it is suspended."""
+        """Calls a model. Raises Unavailable immediately if the model is suspended."""
         record = self._records.get(name)
         if record is not None:
             return self._call_watched(record, check, partial(work, *arguments))
@@ -61,7 +61,7 @@ class WatchedModels:
             raise
 
     def took(self, name: str, latency_us: int) -> None:
-        """Records a call's latency, and starts tracking the model if the call was late."""
+        """Records a call's latency, and starts tracking the model if the call was too slow."""
         if name not in self._records and latency_us >= self._late_us(name):
             self._get_health(name).note(is_bad=True)
 
@@ -82,7 +82,7 @@ class WatchedModels:
         finally:
             is_suspect = record.note(is_bad or perf_counter_ns() - started >= late_us * 1_000)
             if is_suspect and check is None:
-                record.suspend("it failed several times")
+                record.suspend("predictions failed repeatedly")
             elif is_suspect and check is not None:
                 record.start_check(check, self._budget_us(name))
             elif record.is_clean:
@@ -94,7 +94,7 @@ class WatchedModels:
         ).budget_us
 
     def _late_us(self, name: str) -> int:
-        """Returns the lateness threshold: the longer of the model and request timeouts."""
+        """Returns the slow-call threshold: the longer of the model and request timeouts."""
         return max(self._budget_us(name), current_deadline().left())
 
     def _get_health(self, name: str) -> _ModelHealth:
@@ -119,7 +119,10 @@ class _ModelHealth:
         return not (self._bad_calls or self.is_suspended or self._is_checking)
 
     def note(self, is_bad: bool) -> bool:
-        """Records a call; returns whether five in a row, or half of the last 32, were bad."""
+        """Records a call's outcome and returns whether the failure threshold was reached.
+
+        The threshold is five consecutive failed or slow calls, or half of the last 32.
+        """
         with self._lock:
             bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32
         return is_bad and (bad & _LAST_5 == _LAST_5 or bad.bit_count() >= _BAD_CALL_THRESHOLD)
@@ -131,7 +134,10 @@ class _ModelHealth:
         self.reason, self.is_suspended = reason, True
 
     def start_check(self, check: Check, budget_us: int) -> None:
-        """Checks the model in the background: one at a time, and once a second if suspended."""
+        """Starts a background health check unless one is already running.
+
+        A suspended model is checked at most once per second.
+        """
         now = self._clock.now()
         with self._lock:
             if self._is_checking or (self.is_suspended and 0 <= now - self._checked_at < SECOND):
@@ -143,13 +149,13 @@ class _ModelHealth:
         try:
             # Other threads can delay one attempt, but hardly two.
             if all(check() * SECOND >= budget_us for _ in range(2)):
-                self.suspend("it takes longer than its deadline even for its own sample row")
+                self.suspend("the health check on its sample row exceeded the deadline")
             else:
                 self._record_success()
         except Exception as error:
             if not self.is_suspended:
                 _log.error("model check failed", exc_info=error, extra={"model": self.name})
-            self.suspend("it fails even on its own sample row")
+            self.suspend("the health check on its sample row failed")
         finally:
             self._is_checking = False
 

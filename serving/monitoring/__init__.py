@@ -1,4 +1,4 @@
-"""Metrics of the prediction service, and drift of features from the training data."""
+"""Prediction service metrics and feature drift detection."""
 
 from tondo.serving.monitoring.drift import (
     DriftPolicy,

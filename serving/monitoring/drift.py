@@ -1,14 +1,14 @@
-"""Detects drift of served features from the training data.
+"""Detects drift between served features and the training data.
 
-The measure is the population stability index (PSI) on the deciles of the training data, with 0.5
-added to the count of each bin. Without drift, PSI is about ``χ²(B-1) · (1/N + 1/M)``, the
-likelihood-ratio statistic of two multinomial samples, so the threshold depends on the sizes of
-both. The usual rule "PSI > 0.1" would raise false alarms in 85 % of cases with N = M = 100. A
-minimum effect prevents alerts on irrelevant differences in very large windows.
+Drift is measured with the population stability index (PSI) over the training deciles, smoothed by
+adding 0.5 to each bin count. Without drift, PSI is approximately ``χ²(B-1) · (1/N + 1/M)``, the
+likelihood-ratio statistic for two multinomial samples, so the threshold depends on both sample
+sizes. The common rule "PSI > 0.1" has an 85% false positive rate at N = M = 100. A minimum effect
+size suppresses alerts for negligible differences in very large windows.
 
-The outer bins are open, so PSI cannot tell a large value from one that training never had. A
-separate test counts the values beyond the training range, and the categories that are new. Where
-rare categories are new all the time, another looks for a single new one that is frequent.
+The outer bins are unbounded, so PSI cannot detect values outside the training range. A separate
+test counts out-of-range values and unseen categories. For features where rare new categories are
+normal, a third test looks for a single frequent new category.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ class Histogram:
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
             raise BadInput(
-                f"{len(self.edges)} edges define {len(self.edges) + 1} bins, not {len(self.counts)}"
+                f"expected {len(self.edges) + 1} bins for {len(self.edges)} edges, got "
+                f"{len(self.counts)}"
             )
 
     @property
@@ -65,7 +66,7 @@ class Histogram:
         return self.present + self.missing
 
     def merge(self, other: Histogram) -> Histogram:
-        """The sum of two histograms. Raises BadInput if their edges differ."""
+        """Returns the sum of two histograms. Raises BadInput if their edges differ."""
         if other.edges != self.edges:
             raise BadInput("histograms with different edges cannot be merged")
         counts = tuple(a + b for a, b in zip(self.counts, other.counts, strict=True))
@@ -76,17 +77,23 @@ class Histogram:
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
         """Builds a histogram of ``values`` using this histogram's edges and limits."""
-        beyond = None
+        out_of_range_count = None
         if self.codes and self.limits is not None:
-            beyond = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
+            out_of_range_count = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
             values = np.where(is_new_code(values, self.codes, self.limits[0]), np.inf, values)
-        counted, outside, commonest = histogram_of(values, self.edges), values[:0], None
+        base_histogram, outside, top_unknown_count = (
+            histogram_of(values, self.edges),
+            values[:0],
+            None,
+        )
         if self.limits is not None:
             outside = values[(values <= self.limits[0]) | (values > self.limits[1])]
         if self.has_texts:
-            commonest = int(np.unique(outside, return_counts=True)[1].max(initial=0))
-        histogram = replace(self, counts=counted.counts, missing=counted.missing)
-        return replace(histogram, outside=len(outside), commonest=commonest, beyond=beyond)
+            top_unknown_count = int(np.unique(outside, return_counts=True)[1].max(initial=0))
+        histogram = replace(self, counts=base_histogram.counts, missing=base_histogram.missing)
+        return replace(
+            histogram, outside=len(outside), commonest=top_unknown_count, beyond=out_of_range_count
+        )
 
 
 def is_new_code(
@@ -111,7 +118,7 @@ def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, 
 def histogram_of(
     values: Sequence[float | None] | NDArray[np.float64], edges: tuple[float, ...]
 ) -> Histogram:
-    """Counts the values between given edges. ``None`` and NaN count as missing."""
+    """Builds a histogram with the given bin edges. ``None`` and NaN count as missing."""
     array = np.asarray(values, dtype=np.float64)
     present = _drop_nan(array)
     bins = np.searchsorted(np.asarray(edges), present, side="left")
@@ -174,7 +181,7 @@ class FeatureDrift:
 
     @property
     def name(self) -> str:
-        """The feature, with its segment if there is one."""
+        """The feature name, including the segment if set."""
         return f"{self.feature} of {self.segment}" if self.segment else self.feature
 
     @property
@@ -189,11 +196,11 @@ class FeatureDrift:
 
     @property
     def novelty(self) -> str:
-        """Describes unseen values, as in ``8% beyond the training range``; "" if rare."""
+        """A summary such as ``8% beyond the training range``, or "" if below the threshold."""
         if self.outside is not None and self.outside > self.outside_threshold:
             what = "new categories" if self.has_texts else "beyond the training range"
-            within = " or new within it" if self.has_codes else ""
-            text = f"{100 * self.outside:.3g}% {what}{within}"
+            suffix = " or unseen in training" if self.has_codes else ""
+            text = f"{100 * self.outside:.3g}% {what}{suffix}"
             if self.outside_expected >= _MIN_REPORTED_FRACTION:
                 text += f" ({self.outside_expected:.0%} expected)"
             return text
@@ -205,13 +212,13 @@ class FeatureDrift:
 
     @property
     def missing_moved(self) -> float:
-        """The absolute change of the missing rate."""
+        """The absolute change in the missing value rate."""
         return abs(self.missing - self.missing_reference)
 
 
 @dataclass(frozen=True, slots=True)
 class DriftReport:
-    """Drift results by descending PSI. ``skipped`` lists those with too few rows to test."""
+    """Drift results by descending PSI. ``skipped`` lists features with too few rows to test."""
 
     features: tuple[FeatureDrift, ...]
     skipped: tuple[str, ...]
@@ -234,7 +241,7 @@ def check(
     window: Mapping[str, Histogram],
     policy: DriftPolicy | None = None,
 ) -> DriftReport:
-    """Compares the features of a window with the training data. Both must have the same edges."""
+    """Checks a window's histograms for drift against the baseline. Bin edges must match."""
     return check_segments({"": baseline}, {"": window}, policy)
 
 
@@ -266,7 +273,7 @@ def check_segments(
 
 
 def psi(reference: Histogram, window: Histogram) -> float:
-    """The population stability index of two histograms with the same edges, smoothed."""
+    """Returns the smoothed population stability index of two histograms with equal edges."""
     bins = len(reference.counts)
     p_total = reference.present + _SMOOTHING * bins
     q_total = window.present + _SMOOTHING * bins
@@ -299,7 +306,7 @@ def chi_square_quantile(alpha: float, degrees: int) -> float:
 
 
 def chi_square_survival(x: float, degrees: int) -> float:
-    """P(χ² > x) in closed form (Abramowitz and Stegun 26.4.4 and 26.4.5)."""
+    """Returns P(χ² > x), computed in closed form (Abramowitz and Stegun 26.4.4 and 26.4.5)."""
     half, odd = x / 2, degrees % 2
     total = math.erfc(math.sqrt(half)) if odd else 0.0
     term = math.exp(-half) * (math.sqrt(half) / math.gamma(1.5) if odd else 1.0)
@@ -366,9 +373,9 @@ def _outside_threshold(
 ) -> float:
     """Returns the critical fraction of out-of-range values at significance level ``alpha``.
 
-    Of any distribution, 2 / (N + 1) lies beyond the range of N values on average. The shares are
-    compared after the arcsine transform, whose variance does not depend on them; a third value
-    makes up for its error with such small counts.
+    On average, 2 / (N + 1) of any distribution falls outside the range of N samples. Fractions are
+    compared after a variance-stabilizing arcsine transform. Using 3 instead of 2 compensates for
+    the transform's error at small counts.
     """
     if not reference.present or not window.present:
         return 1.0
@@ -384,8 +391,8 @@ def _missing_floor(
 ) -> float:
     """Returns the smallest change in the missing rate that is reported as drift.
 
-    Where training had few missing values or none, it is enough that their share doubles. The normal
-    approximation fails for such small counts, so they also have to pass the arcsine bound.
+    If the training data had few or no missing values, a doubling of the rate is enough. The normal
+    approximation is unreliable for small counts, so the rate must also exceed the arcsine bound.
     """
     if not reference.present:  # every value is then one that training never had
         return min(policy.missing_floor, policy.outside_floor)

@@ -48,11 +48,14 @@ _MIN_EDGE_STEPS = 128
 class WatchedColumns:
     """A model's monitored columns: its scores, and the inputs with a training histogram.
 
-    ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
-    Its limits, if it has any, are a first and a last edge; ``histogram_from_counts`` reads such
-    counts. ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names
-    of the scores. ``texts`` are the rows in which unknown texts count as beyond the last edge. A
-    row with ``codes`` has one more bin after an infinite edge, for other numbers within its limits.
+    Attributes:
+        edges: Each column's inner bin edges, in the row order of the count matrix. Range limits, if
+            any, are the first and last edges (see ``histogram_from_counts``).
+        places: The inputs' column indexes in the model's input matrix.
+        parts: The score names.
+        texts: The count rows in which unknown strings are counted above the last edge.
+        codes: The known integer codes by count row. These rows have an extra bin, after an infinite
+            edge, for in-range values that are not known codes.
     """
 
     edges: Mapping[str, Matrix]
@@ -75,7 +78,7 @@ class WatchedColumns:
     def counts(self, matrix: Matrix, scores: NDArray[np.float64]) -> Counts:
         """Returns one row of bin counts per column. The last bin counts missing values.
 
-        This compares all columns with their next edge at a time, since most calls have few rows.
+        The loop runs over edges and is vectorized across columns, because most calls have few rows.
         """
         series = self.answer.series(scores)
         values = np.empty((len(self.edges), len(matrix)), np.float32)
@@ -124,13 +127,13 @@ def watched_columns(
     )
 
 
-def histogram_from_counts(reference: Histogram, counted: Sequence[int]) -> Histogram:
+def histogram_from_counts(reference: Histogram, row_counts: Sequence[int]) -> Histogram:
     """Converts a row of counts to a histogram with the reference's bins."""
-    bins, missing = len(reference.counts), counted[-1]
+    bins, missing = len(reference.counts), row_counts[-1]
     if reference.limits is None:
-        return replace(reference, counts=tuple(counted[:bins]), missing=missing)
-    below, *counts, above = counted[: bins + 2]
-    new_codes = sum(counted[bins + 2 : -1])
+        return replace(reference, counts=tuple(row_counts[:bins]), missing=missing)
+    below, *counts, above = row_counts[: bins + 2]
+    new_codes = sum(row_counts[bins + 2 : -1])
     counts[0] += below
     counts[-1] += above + new_codes
     return replace(
@@ -165,20 +168,24 @@ def _feature_names(column: MatrixColumn) -> list[str]:
 
 def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
     """Converts bin edges to float32, skipping columns that would lose too much precision."""
-    narrowed = {}
+    edges_by_name = {}
     for name, bins in histograms.items():
         if any(abs(code) >= _MAX_EXACT_INT for code in bins.codes):
             continue
-        wide = np.array(bins.edges, np.float64)
+        edges64 = np.array(bins.edges, np.float64)
         with np.errstate(over="ignore"):
-            narrow = wide.astype(np.float32)
+            edges32 = edges64.astype(np.float32)
             limits = np.array(bins.limits or (), np.float64).astype(np.float32)
             # Rounded up, the lower limit could exclude the smallest value.
             limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
-        if np.isfinite(narrow).all() and _resolves_bins(wide, narrow) and _resolves_range(limits):
+        if (
+            np.isfinite(edges32).all()
+            and _resolves_bins(edges64, edges32)
+            and _resolves_range(limits)
+        ):
             for_codes = np.array([np.inf] if bins.codes else [], np.float32)
-            narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:], for_codes])
-    return narrowed
+            edges_by_name[name] = np.concatenate([limits[:1], edges32, limits[1:], for_codes])
+    return edges_by_name
 
 
 def _resolves_range(limits: Matrix) -> bool:
@@ -191,12 +198,12 @@ def _resolves_range(limits: Matrix) -> bool:
     )
 
 
-def _resolves_bins(wide: NDArray[np.float64], narrow: Matrix) -> bool:
+def _resolves_bins(edges64: NDArray[np.float64], edges32: Matrix) -> bool:
     """Whether float32 is precise enough to distinguish adjacent bins."""
-    steps = np.spacing(np.abs(narrow))
-    if len(wide) == 1:  # the bins may be two whole numbers
+    steps = np.spacing(np.abs(edges32))
+    if len(edges64) == 1:  # the bins may be two whole numbers
         return bool(steps[0] <= 1)
-    return bool((np.diff(wide) >= _MIN_EDGE_STEPS * steps[1:]).all())
+    return bool((np.diff(edges64) >= _MIN_EDGE_STEPS * steps[1:]).all())
 
 
 @dataclass(slots=True, eq=False)
@@ -219,8 +226,8 @@ class InputCounts:
 
     def of(self, digest: str, columns: WatchedColumns) -> Watch:
         """Returns a callback that records a model's inputs and scores."""
-        waiting = _PendingRequests(digest, columns)
-        requests = waiting.requests
+        pending = _PendingRequests(digest, columns)
+        requests = pending.requests
 
         def watch(matrix: Matrix, scores: NDArray[np.float64]) -> None:
             if len(matrix) > _MAX_BUFFERED_ROWS:
@@ -228,7 +235,7 @@ class InputCounts:
                 return
             requests.append((matrix, scores))
             # Added after the request, so that a count in another thread cannot miss it.
-            self._waiting.add(waiting)
+            self._waiting.add(pending)
             # Threads may lose an addition, which only delays the count.
             self._bytes += matrix.nbytes + scores.nbytes + _OVERHEAD_BYTES
 
@@ -237,9 +244,9 @@ class InputCounts:
     def flush(self) -> None:
         """Counts the buffered requests once enough have accumulated."""
         with self._counting:
-            for waiting in [*self._waiting]:
-                while len(waiting.requests) >= _BATCH_SIZE:
-                    self._count(waiting)
+            for pending in [*self._waiting]:
+                while len(pending.requests) >= _BATCH_SIZE:
+                    self._count(pending)
             if self._bytes >= _FLUSH_BYTES:
                 self._count_all()
 
@@ -253,24 +260,24 @@ class InputCounts:
 
     def _count_all(self) -> None:
         self._bytes = 0
-        for waiting in [*self._waiting]:
-            self._waiting.discard(waiting)
-            while waiting.requests:
-                self._count(waiting)
+        for pending in [*self._waiting]:
+            self._waiting.discard(pending)
+            while pending.requests:
+                self._count(pending)
 
-    def _count(self, waiting: _PendingRequests) -> None:
-        count = min(len(waiting.requests), _BATCH_SIZE)
-        matrices, answers = zip(*(waiting.requests.popleft() for _ in range(count)), strict=True)
-        matrix, scores = np.concatenate(matrices), np.concatenate(answers)
+    def _count(self, pending: _PendingRequests) -> None:
+        count = min(len(pending.requests), _BATCH_SIZE)
+        matrices, outputs = zip(*(pending.requests.popleft() for _ in range(count)), strict=True)
+        matrix, scores = np.concatenate(matrices), np.concatenate(outputs)
         self._bytes -= matrix.nbytes + scores.nbytes + count * _OVERHEAD_BYTES
-        self._add(waiting.digest, waiting.columns, matrix, scores)
+        self._add(pending.digest, pending.columns, matrix, scores)
 
     def _add(
         self, digest: str, columns: WatchedColumns, matrix: Matrix, scores: NDArray[np.float64]
     ) -> None:
         for start in range(0, len(matrix), _BATCH_SIZE):
             part = slice(start, start + _BATCH_SIZE)
-            new = columns.counts(matrix[part], scores[part])
+            new_counts = columns.counts(matrix[part], scores[part])
             with self._adding:
-                names, before = self._counts.get(digest, (tuple(columns.edges), 0))
-                self._counts[digest] = names, before + new
+                names, previous_counts = self._counts.get(digest, (tuple(columns.edges), 0))
+                self._counts[digest] = names, previous_counts + new_counts

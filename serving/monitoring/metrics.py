@@ -1,4 +1,4 @@
-"""Metrics of requests, which a background thread aggregates and exports."""
+"""Request metrics, aggregated and exported by a background thread."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ class MetricsExporter(Protocol):
 
 
 class BatchedMetrics:
-    """Implements the predictor's ``Metrics``, and exports them when flushed.
+    """Buffers the predictor's metrics and exports them on each flush.
 
     The metrics are ``tondo_requests_total{route,status}``, ``tondo_request_latency_ms{route}``,
-    ``tondo_feature_states_total{state}``, and those passed to ``count``. Every flush also calls the
-    functions in ``also``, and ``show`` with the answers since the last one.
+    ``tondo_feature_states_total{state}``, and any counters passed to ``count``. Each flush also
+    runs the callbacks in ``also``, and passes the new response latencies to the ``show`` callback.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class BatchedMetrics:
         self._answers.append((route, status, latency_us))
 
     def states(self, states: list[str]) -> None:
-        """Records the states of some features. The list is not copied."""
+        """Records the states of served features. The list is not copied."""
         # Most rows have nothing but values. Their lists would no longer be in the CPU cache later.
         if states.count("value") == len(states):
             self._values.append(len(states))
@@ -108,9 +108,9 @@ class BatchedMetrics:
             except Exception as error:
                 _log.error("could not export metrics", exc_info=error)
 
-    def _flush_responses(self, answers: list[tuple[str, int, float]]) -> None:
+    def _flush_responses(self, responses: list[tuple[str, int, float]]) -> None:
         latencies = defaultdict[tuple[str, int], list[float]](list)
-        for route, status, latency_us in answers:
+        for route, status, latency_us in responses:
             latencies[route, status].append(latency_us / 1_000)
         self._show(latencies)
         for (route, status), samples in latencies.items():
@@ -129,9 +129,9 @@ def delta_exporter(
     exported = Counter[str]()
 
     def flush() -> None:
-        new = Counter(counts) - exported
-        exported.update(new)
-        for value, amount in new.items():
+        deltas = Counter(counts) - exported
+        exported.update(deltas)
+        for value, amount in deltas.items():
             exporter.count(name, amount, {label: value})
 
     return flush

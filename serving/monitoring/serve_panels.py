@@ -1,6 +1,6 @@
 """Exports request metrics under the names that Ray's Serve dashboard queries.
 
-Serve itself counts only the requests that take its own path, which predictions bypass.
+Predictions bypass Serve's request path, so Serve does not count them itself.
 """
 
 from __future__ import annotations
@@ -30,9 +30,10 @@ class ServePanels:
                 self._export(operation, status, latencies)
 
     def in_flight(self, requests: int) -> None:
-        """Exports how many requests are in flight.
+        """Exports the number of in-flight requests.
 
-        Serve sets the same gauges, without a route, to its own requests. The panels add both up.
+        Serve reports its own requests in the same gauges without a route label. The dashboard sums
+        both series.
         """
         for name in ("serve_replica_processing_queries", "serve_num_ongoing_http_requests"):
             self._exporter.level(name, requests, {"route": "/"})

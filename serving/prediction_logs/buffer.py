@@ -1,8 +1,8 @@
 """Buffers sampled predictions, with their exact feature values, for the prediction log.
 
-The thread that answers a request only appends a packed record to a bounded buffer. A background
-thread writes the buffer to the sink. If the buffer is full or the sink fails, records are dropped
-and counted, so that the log never delays an answer.
+The request thread only appends a serialized record to a bounded buffer, and a background thread
+writes the buffer to the sink. If the buffer is full or the sink fails, records are dropped and
+counted, so logging never delays a response.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ class BufferedLog:
         self._thread.start()
 
     def flush(self) -> LogCounts:
-        """Writes everything recorded before the call. Returns the counts so far."""
+        """Writes all buffered records and returns the cumulative row counts."""
         with self._writing:
             for batch in self._batches():
                 self._write(batch)
@@ -136,22 +136,22 @@ class BufferedLog:
             self._reason = reason
 
     def _log_dropped(self) -> None:
-        """Logs the dropped rows once per flush, because there may be thousands a second."""
-        refused = self._refused
-        if refused > self._reported:
-            rows = refused - self._reported
+        """Logs the number of dropped rows once per flush, to avoid flooding the log."""
+        rejected_rows = self._refused
+        if rejected_rows > self._reported:
+            rows = rejected_rows - self._reported
             _log.error("predictions dropped", exc_info=self._reason, extra={"rows": rows})
-            self._reported = refused
+            self._reported = rejected_rows
 
     def _run(self, interval_s: float) -> None:
         while not self._stop.wait(interval_s):
             self.flush()
 
     def _batches(self) -> Iterator[list[_PackedEntry]]:
-        """Yields the records buffered so far. Including later ones would create many tiny files."""
-        waiting = len(self._records)
-        for start in range(0, waiting, _BATCH_SIZE):
-            yield [self._records.popleft() for _ in range(min(_BATCH_SIZE, waiting - start))]
+        """Yields the buffered records in batches, deferring new arrivals to avoid tiny files."""
+        pending_count = len(self._records)
+        for start in range(0, pending_count, _BATCH_SIZE):
+            yield [self._records.popleft() for _ in range(min(_BATCH_SIZE, pending_count - start))]
 
     def _write(self, pending: list[_PackedEntry]) -> None:
         for records in _group_by_model(pending):

@@ -87,8 +87,10 @@ class BatchOrigin:
     def schema(self) -> pa.Schema:
         """The table schema: the standard log columns, followed by one column per feature."""
         features = zip(self.outputs, self.dtypes, strict=True)
-        fixed = {**dict(_FIXED_COLUMNS), PREDICTION: to_arrow(self.answers)}
-        return pa.schema([*fixed.items(), *((name, to_arrow(dtype)) for name, dtype in features)])
+        standard_columns = {**dict(_FIXED_COLUMNS), PREDICTION: to_arrow(self.answers)}
+        return pa.schema(
+            [*standard_columns.items(), *((name, to_arrow(dtype)) for name, dtype in features)]
+        )
 
     @property
     def columns(self) -> str:
@@ -191,7 +193,7 @@ def _non_default_states(states: list[str]) -> list[str] | None:
 
 
 class _Packers(threading.local):
-    """One packer per thread, because they are not thread-safe."""
+    """Thread-local storage for MessagePack packers, which are not thread-safe."""
 
     def __init__(self) -> None:
         self.packer = msgpack.Packer(default=np.generic.item)
@@ -206,11 +208,11 @@ def _packer() -> Any:
 
 def _build_table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
     rows = [row for record in records for row in _decode_rows(origin, record)]
-    request_ids, row_numbers, *others = zip(*(row[0] for row in rows), strict=True)
+    request_ids, row_numbers, *other_columns = zip(*(row[0] for row in rows), strict=True)
     features = zip(*(row[1] for row in rows), strict=True)
     shared = (origin.service, origin.family, origin.version, origin.arm)
     constants = (pa.repeat(value, len(rows)) for value in shared)
-    columns = (request_ids, row_numbers, *constants, *others, *features)
+    columns = (request_ids, row_numbers, *constants, *other_columns, *features)
     schema = origin.schema
     arrays = [
         _build_array(column, field.type) for column, field in zip(columns, schema, strict=True)
@@ -275,7 +277,7 @@ def _build_array(values: Any, dtype: pa.DataType) -> pa.Array:
 
 
 def _low_cardinality_array(values: Sequence[Any], dtype: pa.DataType) -> pa.Array:
-    """Converts lists with few distinct values, such as states. Each distinct one is built once."""
+    """Builds an Arrow array from repetitive values, converting each distinct value only once."""
     indexes: dict[Any, int] = {}
     codes = [indexes.setdefault(value, len(indexes)) for value in values]
     return pa.array(list(indexes), type=dtype).take(pa.array(codes))

@@ -52,7 +52,7 @@ class SpoolSink:
         self._sequence = 0
 
     def write(self, table: str, columns: str, batch: bytes) -> None:
-        """Writes a batch atomically. Those with the same ``columns`` can be committed together."""
+        """Writes a batch atomically. Batches with equal ``columns`` can share a commit."""
         directory = self._directory / table
         directory.mkdir(parents=True, exist_ok=True)
         self._sequence += 1
@@ -95,11 +95,11 @@ class SpoolCommitter:
         self._directory.mkdir(parents=True, exist_ok=True)
         with lock_spool(self._directory):
             tables = sorted(p for p in self._directory.iterdir() if p.is_dir())
-            drained = {p.name: self._try_drain(p) for p in tables}
-        failures = [rows for rows in drained.values() if isinstance(rows, Exception)]
+            results = {p.name: self._try_drain(p) for p in tables}
+        failures = [rows for rows in results.values() if isinstance(rows, Exception)]
         if failures:
             raise failures[0]
-        return SpoolCommitResult({n: r for n, r in drained.items() if isinstance(r, int) and r})
+        return SpoolCommitResult({n: r for n, r in results.items() if isinstance(r, int) and r})
 
     def _try_drain(self, directory: Path) -> int | Exception:
         try:

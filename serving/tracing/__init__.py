@@ -1,1 +1,1 @@
-"""Traces of requests."""
+"""Request tracing with OpenTelemetry."""

@@ -1,6 +1,6 @@
-"""Tracing wrappers that create spans for a request, its features, its model and its log entry.
+"""Tracing wrappers that create spans for requests, feature reads, model calls and logging.
 
-A replica without a collector is built from the bare parts, so that tracing costs it nothing.
+The wrappers are only installed if a collector is configured, so disabled tracing has no overhead.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class TracedApp:
     traces: Traces
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answers a request, or handles the lifespan protocol."""
+        """Handles an HTTP request or the ASGI lifespan protocol."""
         is_request = scope["type"] == "http"
         if is_request and _PARENT not in scope:
             scope[_PARENT] = self.traces.sampled(dict(scope["headers"]))

@@ -29,7 +29,7 @@ class KeyCheck(Protocol):
     """Checks the ``Authorization`` header of requests."""
 
     def allows(self, authorization: bytes) -> bool:
-        """Whether the header has a valid API key."""
+        """Whether the ``Authorization`` header contains a valid API key."""
         ...
 
     def covers(self, authorization: bytes, path: str) -> bool:
@@ -49,7 +49,7 @@ def require_local_host(host: bytes) -> None:
     """
     if host and _LOOPBACK_HOST.fullmatch(host) is None:
         raise Forbidden(
-            f"access control is off, and the request is for {host.decode('latin-1')}",
+            f"host {host.decode('latin-1')} is not allowed while access control is off",
             "Use localhost or 127.0.0.1, or set http.auth to on.",
         )
 
@@ -58,13 +58,13 @@ def require_api_key(keys: KeyCheck, authorization: bytes, path: str) -> None:
     """Raises Unauthorized without a valid API key, or Forbidden if the path is out of its scope."""
     if not keys.allows(authorization):
         raise Unauthorized(
-            "the request has no valid API key",
-            "Send Authorization: Bearer <key>. An owner of the project can give you one.",
+            "missing or invalid API key",
+            "Send Authorization: Bearer <key>. A project owner can create a key for you.",
         )
     if not keys.covers(authorization, path):
         raise Forbidden(
-            f"the API key may not be used for {path}",
-            "Check the name, or have an owner of the project create a key that covers it, such as: "
+            f"the API key does not grant access to {path}",
+            "Check the resource name, or ask a project owner to create a key for it, for example: "
             "tondo keys create client --only models/NAME",
         )
 
@@ -73,15 +73,15 @@ class OpenAccess:
     """Accepts every request, for a loopback address with access control turned off."""
 
     def allows(self, authorization: bytes) -> bool:
-        """Always true."""
+        """Returns True, because no API key is required."""
         return True
 
     def covers(self, authorization: bytes, path: str) -> bool:
-        """Always true."""
+        """Returns True, because every path is accessible."""
         return True
 
     def actor(self, authorization: bytes) -> str:
-        """Always ``unknown``."""
+        """Returns ``unknown``, because callers are not authenticated."""
         return UNKNOWN
 
 
@@ -95,12 +95,13 @@ class _Grant:
 
 
 class FileKeys:
-    """The API keys in a ``keys.json``. New and revoked keys take effect within a second.
+    """Validates API keys against ``keys.json``. Changes take effect within a second.
 
-    The file is a JSON list of objects with at least ``name`` and ``sha256`` (lower-case hex). Valid
-    headers are remembered, so that a request normally takes a look-up or two. While the file cannot
-    be read, the previous keys remain valid. ``projects`` returns the project of each
-    ``KIND/NAME`` that is served now, for the keys that belong to a project.
+    The file is a JSON list of objects with at least ``name`` and ``sha256`` (lowercase hex). Valid
+    headers are cached. If the file cannot be read, the previously loaded keys remain valid.
+
+    ``projects`` returns a mapping from each served ``KIND/NAME`` to its project, which is used to
+    check project-scoped keys.
     """
 
     def __init__(

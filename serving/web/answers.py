@@ -85,7 +85,7 @@ def ready(predictor: Predictor, call: Call) -> Reply:
 
 
 def infer(predictor: Predictor, call: Call) -> Reply:
-    """Scores the tensors of a body. Raises BadInput if they are invalid."""
+    """Handles an Open Inference Protocol request. Raises BadInput for invalid tensors."""
     name, version = call.arguments["model"], call.arguments.get("version", "")
     if call.kind == ARROW:
         return _arrow_reply(

@@ -1,8 +1,8 @@
-"""NDJSON streaming: predictions are sent as rows arrive, and bad rows fail individually.
+"""NDJSON streaming: predictions are sent as rows arrive, and invalid rows fail individually.
 
-Each line of the request is a row, as in a native body. Each line of the response is the prediction
-or the error of one row, with its number. Only a few rows are in memory at a time. Each such group
-needs admission like a request; under overload the stream waits for it.
+Each request line is one row in the native format. Each response line contains a row number and that
+row's prediction or error. Rows are processed in small batches to bound memory use. Each batch
+passes admission control, so the stream pauses under overload.
 """
 
 from __future__ import annotations
@@ -65,12 +65,12 @@ class LineStreams:
         if call.headers.get(b"content-encoding", b"identity").lower() != b"identity":
             raise BadInput(
                 "NDJSON streams must not be compressed",
-                "Send it uncompressed, or as one JSON body.",
+                "Disable compression, or send the rows as a single JSON body.",
             )
         stream = _Stream(self._handler, call, self._turn)
         await self._handler.predictor.answered(call.answer)
         if self._open >= MAX_STREAMS:
-            raise Overloaded(f"{MAX_STREAMS} streams are already open", "Try again shortly.")
+            raise Overloaded(f"too many open streams (limit: {MAX_STREAMS})", "Try again shortly.")
         headers = [(b"content-type", NDJSON), (b"x-request-id", call.id.encode("latin-1"))]
         self._open += 1
         try:
@@ -112,16 +112,16 @@ class _Stream:
         admitted = handler.admission.enter(call.path, {} if timeout is None else {TIMEOUT: timeout})
         self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted
 
-    async def waited(self, step: Awaitable[T]) -> T:
-        """Waits until the client sends or reads. Raises DeadlinePassed if that takes too long."""
+    async def waited(self, awaitable: Awaitable[T]) -> T:
+        """Awaits a client read or write. Raises DeadlinePassed on timeout."""
         try:
             async with asyncio.timeout(min(self._deadline.left() / SECOND, _IDLE_S)):
-                return await step
+                return await awaitable
         except TimeoutError:
             self._deadline.check()
             raise DeadlinePassed(
                 f"the client was idle for {_IDLE_S:g} s",
-                "Open the stream when there are rows to send.",
+                "Open the stream only when rows are ready to send.",
             ) from None
 
     async def answers(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
@@ -135,9 +135,9 @@ class _Stream:
                     # streams.
                     async with self._turn:
                         await asyncio.sleep(0)
-                    answers = await self._process_lines(group, offset)
+                    responses = await self._process_lines(group, offset)
                     offset += len(group)
-                    yield b"".join(map(_encode_line, answers))
+                    yield b"".join(map(_encode_line, responses))
         except Exception as error:
             yield _encode_line({**_error_line(offset, error, self._call.id), "ends_stream": True})
 
@@ -161,7 +161,7 @@ class _Stream:
         return [responses[number] for number in sorted(responses)]
 
     async def _admit(self, size: int) -> Admitted:
-        """Admits rows of ``size`` bytes. Raises Overloaded, and the stream's DeadlinePassed."""
+        """Waits for admission of a ``size``-byte batch. Raises Overloaded or DeadlinePassed."""
         self._deadline.check()
         clock = self._handler.predictor.clock
         retry_deadline = clock.now() + _ADMISSION_TIMEOUT
@@ -181,7 +181,7 @@ class _Stream:
     ) -> dict[int, ResponseLine]:
         """Returns response lines by row number, retrying row by row if any row is invalid.
 
-        Each of these calls waits for the model itself, so that finished rows are not scored again.
+        Each retry waits for the model to load separately, so completed rows are not scored again.
         """
         offset, at = run[0].number, run[0].request.at
         batch = Request(tuple(row for _, request in run for row in request.rows), at)
@@ -212,13 +212,13 @@ class _Stream:
 
 async def _split_lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
     """Splits body chunks into complete lines. Raises BadInput if a line is too long."""
-    rest = b""
+    partial_line = b""
     async for part in parts:
-        *lines, rest = (rest + part).split(b"\n")
-        if len(rest) > MAX_LINE or any(len(line) > MAX_LINE for line in lines):
-            raise BadInput(f"a line has more than {MAX_LINE:,} bytes", "Send one row per line.")
+        *lines, partial_line = (partial_line + part).split(b"\n")
+        if len(partial_line) > MAX_LINE or any(len(line) > MAX_LINE for line in lines):
+            raise BadInput(f"NDJSON line exceeds {MAX_LINE:,} bytes", "Send one row per line.")
         yield lines
-    yield [rest] if rest.strip() else []
+    yield [partial_line] if partial_line.strip() else []
 
 
 def _read(line: bytes) -> Request:
@@ -239,8 +239,8 @@ def _group_by_timestamp(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRo
         yield [rows[index] for index in indexes]
 
 
-def _encode_line(answer: ResponseLine) -> bytes:
-    return orjson.dumps(answer, option=orjson.OPT_APPEND_NEWLINE)
+def _encode_line(response: ResponseLine) -> bytes:
+    return orjson.dumps(response, option=orjson.OPT_APPEND_NEWLINE)
 
 
 def _error_line(row: int, error: Exception, request_id: str = "") -> ResponseLine:

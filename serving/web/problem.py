@@ -63,7 +63,7 @@ def _status_of(kind: type[Exception]) -> tuple[int, str]:
 
 
 def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
-    """The headers that HTTP requires for the status of an error."""
+    """Returns the HTTP response headers required for an error's status code."""
     if isinstance(error, Unauthorized):
         return ((b"www-authenticate", b"Bearer"),)
     if isinstance(error, WrongMethod):
@@ -81,20 +81,20 @@ def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
     if "unknown categor" in str(error).partition("\n")[0].lower():
         # The encoder's own message has the value, which may be a feature the caller may not read.
         return (
-            "the model failed for a category that it was not fitted on",
-            "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
+            "the model failed on a category that was not seen in training",
+            "Fit the encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
             f"OrdinalEncoder. To see the category, run: tondo logs{option}",
         )
     if isinstance(error, CodeFailed):
         return (
-            "the model's own code failed for this request",
-            f"Check for missing or extreme values. To see its error, run: tondo logs{option}",
+            "the model's custom code raised an error for this request",
+            f"Check for missing or extreme values. To see the error, run: tondo logs{option}",
         )
     return "the request failed with an internal error", f"Run: tondo logs{option}"
 
 
 def reason_of(error: Exception, request_id: str = "") -> str:
-    """The message and hint of an error in one line."""
+    """Formats an error's message and hint as one line."""
     return ". ".join(filter(None, message_of(error, request_id)))
 
 

@@ -16,20 +16,24 @@ def project_of_key(name: str) -> str:
     return name.rpartition("/")[0]
 
 
-def stored_patterns(name: str, only: Iterable[str]) -> tuple[str, ...]:
+def stored_patterns(name: str, scopes: Iterable[str]) -> tuple[str, ...]:
     """Converts a key's scope patterns to their stored form."""
-    return tuple(_PATTERN_PREFIX + pattern if project_of_key(name) else pattern for pattern in only)
+    return tuple(
+        _PATTERN_PREFIX + pattern if project_of_key(name) else pattern for pattern in scopes
+    )
 
 
-def written_patterns(only: Iterable[str]) -> tuple[str, ...]:
+def written_patterns(scopes: Iterable[str]) -> tuple[str, ...]:
     """Returns a key's patterns as the user wrote them, without the storage prefix."""
-    return tuple(pattern.removeprefix(_PATTERN_PREFIX) for pattern in only)
+    return tuple(pattern.removeprefix(_PATTERN_PREFIX) for pattern in scopes)
 
 
 @lru_cache(8_192)
-def matches_in(project: str, subject: str, only: tuple[str, ...]) -> bool:
-    """Whether a pattern matches a project's ``KIND/NAME``, in its stored or its short form."""
+def matches_in(project: str, subject: str, scopes: tuple[str, ...]) -> bool:
+    """Whether any scope pattern matches a ``KIND/NAME``, with or without its project prefix."""
     prefix = re.sub(r"\W", "_", project)
-    short = re.sub(rf"/{prefix}(__\d+)?\.", "/", subject, count=1)
-    patterns = written_patterns(only)
-    return any(fnmatchcase(name, pattern) for name in (short, subject) for pattern in patterns)
+    short_subject = re.sub(rf"/{prefix}(__\d+)?\.", "/", subject, count=1)
+    patterns = written_patterns(scopes)
+    return any(
+        fnmatchcase(name, pattern) for name in (short_subject, subject) for pattern in patterns
+    )

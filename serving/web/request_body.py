@@ -1,4 +1,4 @@
-"""Reads the bodies of ASGI requests, and rejects incomplete ones."""
+"""Reads ASGI request bodies and rejects incomplete requests."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ _GZIP = b"\x1f\x8b"
 
 async def body_parts(receive: Receive) -> AsyncIterator[bytes]:
     """Yields the body's chunks. Raises BadInput if the client disconnects early."""
-    more = True
-    while more:
+    has_more = True
+    while has_more:
         message = await receive()
         check_connected(message)
         yield message.get("body", b"")
-        more = message.get("more_body", False)
+        has_more = message.get("more_body", False)
 
 
 async def drop_body(receive: Receive) -> None:
@@ -41,14 +41,16 @@ async def drop_body(receive: Receive) -> None:
 def check_connected(message: Message) -> None:
     """Raises BadInput if the client has disconnected before the end of the body."""
     if message["type"] == "http.disconnect":
-        raise BadInput("the connection ended before the request was complete", "Retry the request.")
+        raise BadInput(
+            "the connection closed before the request was complete", "Retry the request."
+        )
 
 
 class BodyBudget:
     """Tracks and limits the memory that a replica uses for large request bodies."""
 
-    def __init__(self, most: int = 64 * MAX_BODY) -> None:
-        self.most = most
+    def __init__(self, max_bytes: int = 64 * MAX_BODY) -> None:
+        self.most = max_bytes
         self.held = 0
 
 
@@ -66,11 +68,11 @@ class IncomingBody:
     def __enter__(self) -> IncomingBody:
         return self
 
-    def __exit__(self, *failure: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self._release()
 
     async def read(self, headers: Mapping[bytes, bytes]) -> bytes:
-        """Reads and decompresses the whole body. Raises BadInput, TooLarge, and Overloaded."""
+        """Reads and decompresses the whole body. Raises BadInput, TooLarge or Overloaded."""
         self.is_read = True
         message = await self._receive()
         body: bytes = message.get("body", b"")
@@ -105,14 +107,14 @@ class IncomingBody:
             watcher.cancel()
 
     async def _read_remaining(self, parts: list[bytes]) -> bytes:
-        size, more = len(parts[0]), True
+        size, has_more = len(parts[0]), True
         refusal: Exception | None = None
-        while more:
+        while has_more:
             message = await self._receive()
             check_connected(message)
             part: bytes = message.get("body", b"")
             size += len(part)
-            more = message.get("more_body", False)
+            has_more = message.get("more_body", False)
             # A refused body is read to its end, because a response may only follow a complete
             # request.
             if refusal is None and size <= MAX_BODY:
@@ -144,19 +146,21 @@ class IncomingBody:
 
 
 def _decompress(body: bytes, encoding: bytes) -> bytes:
-    """Decompresses a body, up to the maximum size. Raises BadInput and TooLarge.
+    """Decompresses a request body. Raises BadInput if invalid, or TooLarge above the limit.
 
-    A JSON object is returned unchanged, whatever the header says, because ``tritonclient`` leaves
-    the header of an earlier request in the dictionary of its caller.
+    An uncompressed JSON object is returned unchanged regardless of ``Content-Encoding``, because
+    ``tritonclient`` can send a stale header from an earlier request.
     """
     if encoding in (b"", b"identity") or body.startswith(b"{"):
         return body
     if encoding not in (b"gzip", b"deflate"):
-        raise BadInput(f"unknown encoding {encoding.decode('latin-1')!r}", "Use gzip or deflate.")
+        raise BadInput(
+            f"unsupported content encoding {encoding.decode('latin-1')!r}", "Use gzip or deflate."
+        )
     try:
         content = _gunzip(body) if body.startswith(_GZIP) else _inflate(body)
     except (zlib.error, gzip.BadGzipFile) as error:
-        raise BadInput(f"the compressed body is damaged: {error}") from None
+        raise BadInput(f"the compressed body is corrupt: {error}") from None
     except EOFError:
         raise BadInput("the compressed body is truncated") from None
     if len(content) > MAX_BODY:

@@ -1,8 +1,8 @@
-"""Makes Uvicorn send the head and body of a response in one write, and record arrival times.
+"""Makes Uvicorn send response headers and body in one write, and records request arrival times.
 
-Uvicorn writes them separately. Each write is a system call and wakes HAProxy, which would forward
-two pieces as well. The head therefore waits for the body, but only until the next iteration of the
-event loop, so that a slow body does not delay it.
+By default, Uvicorn uses two writes. Each is a system call that wakes HAProxy, which then also
+forwards two pieces. Headers are therefore buffered until the body is written, but for at most one
+event loop iteration, so that a slow body does not delay them.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ class OneWriteProtocol(HttpToolsProtocol):
     """A Uvicorn protocol that sends response headers and body in a single write."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Starts a connection."""
+        """Sets up a new connection with a write-coalescing transport."""
         super().connection_made(CoalescingTransport(transport, self.loop))  # type: ignore[arg-type]
         connection = transport.get_extra_info("socket")
         # Uvloop's transport creates a new socket object for every access, which takes 15 µs.
         self._socket = socket.fromfd(connection.fileno(), connection.family, connection.type)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Ends a connection."""
+        """Cleans up after the connection closes."""
         self._socket.close()
         super().connection_lost(exc)
 
@@ -38,7 +38,7 @@ class OneWriteProtocol(HttpToolsProtocol):
         return False
 
     def _unsupported_upgrade_warning(self) -> None:
-        """Does not log ignored upgrades."""
+        """Suppresses Uvicorn's warning about ignored upgrade requests."""
 
     def on_headers_complete(self) -> None:
         """Starts a request, and records its arrival time."""

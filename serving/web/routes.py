@@ -42,11 +42,11 @@ ROUTES = (
     Route("openapi", "GET", "/v1/models/{model}/openapi.json", "OpenAPI document for one model"),
     Route("server", "GET", "/v2", "Server metadata"),
     Route("live", "GET", "/v2/health/live", "Liveness check", is_open=True),
-    Route("ready", "GET", "/v2/health/ready", "Whether every model is served", is_open=True),
-    Route("metadata", "GET", _MODEL, "Inputs and outputs of a model"),
-    Route("metadata", "GET", _VERSION, "Inputs and outputs of a model"),
-    Route("model_ready", "GET", f"{_MODEL}/ready", "Whether a model is served"),
-    Route("model_ready", "GET", f"{_VERSION}/ready", "Whether a model is served"),
+    Route("ready", "GET", "/v2/health/ready", "Check that all models are ready", is_open=True),
+    Route("metadata", "GET", _MODEL, "Describe a model's inputs and outputs"),
+    Route("metadata", "GET", _VERSION, "Describe a model's inputs and outputs"),
+    Route("model_ready", "GET", f"{_MODEL}/ready", "Check that a model is ready"),
+    Route("model_ready", "GET", f"{_VERSION}/ready", "Check that a model is ready"),
     Route("infer", "POST", f"{_MODEL}/infer", "Predict from client-supplied features"),
     Route("infer", "POST", f"{_VERSION}/infer", "Predict from client-supplied features"),
 )
@@ -67,7 +67,7 @@ def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
         hint = f"Use {allowed.method} {allowed.path}."
         raise WrongMethod(f"{path} does not accept {method}", hint, allowed.method)
     raise NotFound(
-        f"{method} {path} is not a route",
+        f"route {method} {path} not found",
         f"Use one of {', '.join(f'{route.method} {route.path}' for route in ROUTES)}.",
     )
 

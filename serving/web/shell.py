@@ -1,12 +1,12 @@
-"""The HTTP application of a replica, and the fast lane that bypasses Ray Serve.
+"""A replica's HTTP application, and the fast path that bypasses Ray Serve.
 
-Serve's own request path creates a task, a context and two metric samples for each request, about
-half of the CPU time of a prediction. ``FastLane`` is a middleware in front of that path. Once a
-replica has opened it, predictions bypass the path. Serve still handles health checks and draining,
-so that a replica leaves HAProxy's rotation before it ends.
+Serve creates a task, a context and two metric samples per request, which costs about half of a
+prediction's CPU time. Once enabled, the ``FastLane`` middleware routes predictions around that
+work. Serve still handles health checks and draining, so a replica leaves HAProxy's rotation before
+it exits.
 
-Short requests bypass ASGI as well: its tasks and messages would take longer than a prediction. The
-connection passes them to ``at_once`` (see short_requests.py).
+Short requests also bypass ASGI, whose overhead would exceed the prediction time. The connection
+passes them directly to ``at_once`` (see short_requests.py).
 """
 
 from __future__ import annotations
@@ -51,22 +51,22 @@ MAX_PUSHED_BYTES = 32 * 1024 * 1024
 
 
 class EventSink(Protocol):
-    """The destination of events."""
+    """The interface for appending events that were received over HTTP."""
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Appends the events of a body, and returns their positions once they are durable.
+        """Appends the events in a request body and returns their positions once durable.
 
-        ``lines`` means that the body is NDJSON. Raises NotFound or BadInput if the events cannot be
-        appended, and Unavailable if it is not known whether they were.
+        ``lines`` is true if the body is NDJSON. Raises NotFound or BadInput if the events are
+        rejected, and Unavailable if the outcome is unknown.
         """
         ...
 
 
 class BoundedEvents:
-    """Implements EventSink with a limit on the requests and bytes in flight.
+    """An EventSink that limits the number and total size of in-flight requests.
 
-    A replica neither parses nor checks events, because that would delay its predictions. Refused
-    ones were not appended. A service without an event log has no ``sink``.
+    Events are forwarded without parsing or validation, to avoid delaying predictions. Rejected
+    requests append nothing. ``sink`` is None if the service has no event log.
     """
 
     def __init__(self, sink: EventSink | None) -> None:
@@ -74,14 +74,14 @@ class BoundedEvents:
         self._requests = self._bytes = 0
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Passes the events on to the sink. Raises Overloaded while too many are in flight."""
+        """Forwards events to the sink. Raises Overloaded if too many are in flight."""
         if self._sink is None:
             what = "this service does not accept events"
             raise NotFound(what, "Start the platform with tondo up.")
         if self._requests >= MAX_PUSHES or self._bytes + len(body) > MAX_PUSHED_BYTES:
             raise Overloaded(
                 f"{self._requests} event requests are already in flight",
-                "Try again shortly. None of these events was appended.",
+                "Try again shortly. No events were appended.",
             )
         self._requests += 1
         self._bytes += len(body)
@@ -193,9 +193,9 @@ class PredictionApp:
 
 
 class FastLane:
-    """An ASGI middleware that passes requests to a handler, or to Serve until one is set.
+    """ASGI middleware that routes requests directly to a handler, bypassing Ray Serve.
 
-    ``at_once`` is the handler's method of that name, if it has one.
+    Requests go to Serve until a handler is set. ``at_once`` is the handler's optional inline path.
     """
 
     handler: App | None = None
@@ -237,7 +237,10 @@ def _build_http_response(status: int, reply: Reply, request_id: str) -> Response
 
 
 async def _send_excluded(send: Send, message: Message) -> None:
-    """Sends part of an NDJSON stream, which has status 200 even if it fails later."""
+    """Sends an NDJSON stream message, excluding the response from the proxy's SLO counts.
+
+    A stream has status 200 even if it fails later.
+    """
     if message["type"] == "http.response.start":
         message["headers"] = [*message["headers"], _EXCLUDED]
     await send(message)

@@ -74,7 +74,7 @@ class ShortRequests(OneWriteProtocol):
             self._short.body += body
 
     def on_message_complete(self) -> None:
-        """Answers a short request."""
+        """Serves a fully received request, inline if possible."""
         request, self._is_between = self._short, True
         if request is not None:
             self._is_first = False
@@ -106,7 +106,7 @@ class ShortRequests(OneWriteProtocol):
         return True
 
     def _known(self, data: bytes) -> Call | None:
-        """Returns the request if the bytes hold exactly one and its headers are cached."""
+        """Parses ``data`` if it is exactly one request with cached headers, else returns None."""
         end = data.find(_END) + len(_END)
         head = _heads.get(data[:end])
         if head is None or len(data) - end != head.length:
@@ -124,7 +124,7 @@ class ShortRequests(OneWriteProtocol):
             _heads[head] = _Head(self.root_path + path, query, request.headers, length)
 
     def _is_free(self) -> bool:
-        """Whether a response could be sent now."""
+        """Whether the connection is ready to send a response."""
         cycle = self.cycle
         return (cycle is None or cycle.response_complete) and not self.flow.write_paused
 
@@ -157,8 +157,8 @@ class ShortRequests(OneWriteProtocol):
             super().on_body(request.body)
 
     def _written(self, status: int, headers: Headers, body: bytes) -> bytes:
-        first = _encode_preamble(status, tuple(self.server_state.default_headers))
-        return b"".join((first, *[b"%b: %b\r\n" % header for header in headers], b"\r\n", body))
+        preamble = _encode_preamble(status, tuple(self.server_state.default_headers))
+        return b"".join((preamble, *[b"%b: %b\r\n" % header for header in headers], b"\r\n", body))
 
     # Uvicorn starts and cancels a timer for each request. Here one timer looks at the time of the
     # last request, and starts again for what is left.
@@ -186,7 +186,7 @@ class ShortRequests(OneWriteProtocol):
             )
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Ends a connection."""
+        """Cleans up after the connection closes."""
         super().connection_lost(exc)
         if self.timeout_keep_alive_task is not None:
             self.timeout_keep_alive_task.cancel()
@@ -206,12 +206,12 @@ _heads: dict[bytes, _Head] = {}
 
 @lru_cache(_CACHE_SIZE)
 def _split_url(url: bytes) -> tuple[str, bytes]:
-    """The path and query of a URL, as Uvicorn reads them."""
+    """Splits a URL into its path and query string, as Uvicorn does."""
     parsed = httptools.parse_url(url)
     return unquote(parsed.path.decode("ascii")), parsed.query or b""
 
 
 @lru_cache(64)
 def _encode_preamble(status: int, headers: tuple[tuple[bytes, bytes], ...]) -> bytes:
-    """The status line, and the headers that Uvicorn adds to each response."""
+    """Encodes the status line and Uvicorn's default response headers."""
     return b"".join((STATUS_LINE[status], *[b"%b: %b\r\n" % header for header in headers]))

@@ -28,14 +28,16 @@ class TierPath:
     shared replicas, because HAProxy disables retries for them by path.
     """
 
-    def __init__(self, app: FastPathApp, handler: RequestHandler, place: ReplicaPlacement) -> None:
+    def __init__(
+        self, app: FastPathApp, handler: RequestHandler, placement: ReplicaPlacement
+    ) -> None:
         self._app = app
         self._handler = handler
-        self._place = place
-        self._path = path_of(place.mine)
+        self._place = placement
+        self._path = path_of(placement.mine)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answers a request, or redirects it."""
+        """Serves a request, or redirects it to the responsible replica group."""
         if scope["type"] == "http":
             scope["path"] = scope["path"].removeprefix(self._path)
             call = Call(scope["path"], dict(scope["headers"]))
@@ -51,7 +53,7 @@ class TierPath:
         await self._app(scope, receive, send)
 
     def at_once(self, call: Call) -> Response | None:
-        """Answers a short request for a model of this tier."""
+        """Serves a short request inline if its model belongs to this tier."""
         call.path = call.path.removeprefix(self._path)
         group = self._target_group("POST", call)
         return self._app.at_once(call) if group == self._place.mine else None

@@ -1,4 +1,4 @@
-"""The upper bound: bare uvicorn and ONNX Runtime, with the features in the request.
+"""Best-case baseline: plain uvicorn and ONNX Runtime. Requests supply the features.
 
 python -m tondo.examples.bench.arms.bare MODEL.onnx PORT
 """

@@ -1,4 +1,4 @@
-"""Feast's ``get_historical_features`` with its DuckDB engine, from Parquet to Parquet.
+"""Baseline: runs Feast's ``get_historical_features`` on Parquet files with its DuckDB engine.
 
 Feast needs other versions of some packages, so this file runs in Feast's own environment and does
 not import Tondo:

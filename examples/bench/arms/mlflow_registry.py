@@ -38,13 +38,13 @@ def main(versions: int, creators: int) -> None:
 
         started = time.perf_counter()
         with ThreadPoolExecutor(creators) as pool:
-            created = sum(pool.map(create, range(versions)))
+            created_count = sum(pool.map(create, range(versions)))
         seconds = time.perf_counter() - started
         times = sorted(_search(client, number) for number in range(SEARCHES))
     values = {
-        "versions": created,
-        "errors": versions - created,
-        "creations_per_s": round(created / seconds, 1),
+        "versions": created_count,
+        "errors": versions - created_count,
+        "creations_per_s": round(created_count / seconds, 1),
         "label_p99_ms": round(times[-1 - SEARCHES // 100] * 1e3, 2),
     }
     print(json.dumps(values))

@@ -22,13 +22,13 @@ class NoExporter:
     """Discards all metrics."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
-        """Does nothing."""
+        """Discards the counter increment."""
 
     def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
-        """Does nothing."""
+        """Discards the histogram values."""
 
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
-        """Does nothing."""
+        """Discards the gauge value."""
 
 
 def main(port: int) -> None:
