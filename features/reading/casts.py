@@ -62,16 +62,20 @@ def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
         return _cast_nested(column, values, dtype, kind)
     cast = CASTS.get((kind, dtype))
     if cast is None:
-        hint = "Cast the column to that type, or correct the source's schema."
+        hint = "Cast the column to the declared type, or correct the source's schema."
         if pa.types.is_duration(values.type):
             hint = "Convert the column to seconds. In pandas, use .dt.total_seconds()."
-        raise column.refused(f" is {values.type}, but the source declares {dtype}", hint)
+        raise column.refused(f" has type {values.type}, but the source declares {dtype}", hint)
     return cast(column, values)
 
 
 def kind_of(arrow: pa.DataType) -> str:
     """Returns an Arrow type's kind as used in ``CASTS``, falling back to the type's name."""
-    kinds = (kind for kind, tests in _KINDS.items() if any(test(arrow) for test in tests))
+    kinds = (
+        kind
+        for kind, predicates in _KINDS.items()
+        if any(predicate(arrow) for predicate in predicates)
+    )
     return next(kinds, str(arrow))
 
 
@@ -83,7 +87,7 @@ def _cast_directly(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
 
 
 def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
-    """Parses floats with the column's unit. 12% is 0.12, as in a spreadsheet."""
+    """Parses floats after stripping the column's unit symbol. 12% becomes 0.12."""
     texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit is None:
         return parse_floats(column, texts)
@@ -93,15 +97,19 @@ def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
     # Moving the decimal point gives the float that the fraction would have; dividing does not.
     digits = pc.cast(numbers, pa.string())
     is_plain = pc.match_substring_regex(digits, r"^-?[\d.]+$")
-    moved = pc.binary_join_element_wise(pc.if_else(is_plain, digits, "0"), "e-2", "")
-    fractions = pc.if_else(is_plain, pc.cast(moved, pa.float64()), pc.divide(numbers, 100.0))
+    scaled_strings = pc.binary_join_element_wise(pc.if_else(is_plain, digits, "0"), "e-2", "")
+    fractions = pc.if_else(
+        is_plain, pc.cast(scaled_strings, pa.float64()), pc.divide(numbers, 100.0)
+    )
     return pc.if_else(pc.match_substring(texts, "%"), fractions, numbers)
 
 
 def _parse_ints(column: Column, values: pa.Array) -> pa.Array:
     texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit == "%":
-        raise column.refused(" has percentages, which are fractions", "Declare it as float.")
+        raise column.refused(
+            " contains percentages, so it cannot be read as int", "Declare the column as float."
+        )
     return parse_ints(column, texts if unit is None else strip_unit(texts, unit))
 
 
@@ -109,8 +117,8 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
     try:
         return pc.cast(numbers, pa.float64())
     except pa.ArrowInvalid:
-        bad_row = column.find_first_invalid(numbers, lambda some: pc.cast(some, pa.float64()))
-    reason = "is too large for a float to hold exactly"
+        bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, pa.float64()))
+    reason = "is too large for a float to represent exactly"
     raise column.bad_value(bad_row, numbers[bad_row].as_py(), reason, "Declare the column as int.")
 
 
@@ -127,10 +135,10 @@ def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
 
 
 def _ints_as_bools(column: Column, numbers: pa.Array) -> pa.Array:
-    present = numbers.drop_null()
-    bad_row = pc.index(pc.is_in(present, pa.array([0, 1], numbers.type)), False).as_py()
+    non_null = numbers.drop_null()
+    bad_row = pc.index(pc.is_in(non_null, pa.array([0, 1], numbers.type)), False).as_py()
     if bad_row >= 0:
-        raise column.refused(f": {present[bad_row].as_py()} is not bool", HINTS["bool"])
+        raise column.refused(f": {non_null[bad_row].as_py()} is not bool", HINTS["bool"])
     return pc.cast(numbers, pa.bool_())
 
 
@@ -149,7 +157,7 @@ def _decode_bytes(column: Column, values: pa.Array) -> pa.Array:
     try:
         return pc.cast(pc.cast(values, pa.binary()), pa.string())
     except pa.ArrowInvalid:
-        raise column.refused(" has bytes that are not text", "Encode it as UTF-8.") from None
+        raise column.refused(" contains invalid UTF-8", "Encode the values as UTF-8.") from None
 
 
 CASTS: Mapping[tuple[str, DType], Cast] = {
@@ -192,7 +200,7 @@ def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> p
     if kind == "text":
         return _cast_json(column, _parse_json_cells(column, values), dtype)
     if kind != dtype.partition("<")[0]:
-        raise column.refused(f" is {values.type}, but the source declares {dtype}", "")
+        raise column.refused(f" has type {values.type}, but the source declares {dtype}", "")
     if kind == "list":
         return _build_nested(column, pc.list_value_length(values), values.flatten(), None, dtype)
     # Arrow cannot flatten maps, so they become lists of their entries.

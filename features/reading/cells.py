@@ -31,7 +31,7 @@ def apply_read_as(column: Column, values: Any) -> Any:
     null_markers = pa.array(
         [text for text, new in replacements.items() if new is None], pa.string()
     )
-    what = f"column {column.name!r} has values that read_as= turns into null"
+    what = f"column {column.name!r} was converted to null by read_as="
     column.remarks.add(what, pc.sum(pc.is_in(texts, null_markers)).as_py() or 0)
     return replace_values(texts, replacements)
 

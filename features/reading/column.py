@@ -19,7 +19,7 @@ UNCLEAR = "?"
 
 
 class BadColumn(BadInput):
-    """A column cannot be converted to its declared type.
+    """Raised when a column cannot be converted to its declared type.
 
     ``column`` is the source column's name. ``index`` is the offending value's position in the
     batch, or None if the error applies to the whole column.
@@ -35,7 +35,7 @@ class BadColumn(BadInput):
 
 
 class Unclear(BadColumn):
-    """A value is ambiguous, and the format does not resolve it."""
+    """Raised when a value is ambiguous and no format option resolves the ambiguity."""
 
 
 @dataclass(slots=True)
@@ -58,17 +58,19 @@ class Remarks:
 
     def texts(self) -> tuple[str, ...]:
         """Returns one message per warning."""
-        counted = (f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
-        return (*dict.fromkeys(self.sentences), *counted)
+        messages = (f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
+        return (*dict.fromkeys(self.sentences), *messages)
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column's file, name, first row number and format.
+    """The context for parsing one column: its file, name, first row number and format.
 
-    ``decimal`` is the decimal separator. None means a point, and numbers with a comma are rejected
-    unless they are unambiguous. UNCLEAR also rejects numbers such as 1.280. For ``row_numbers``,
-    see ``Piece``. For list elements, ``offsets`` holds the index of each row's first element.
+    Attributes:
+        decimal: The decimal separator. None assumes a period and rejects ambiguous numbers that
+            contain a comma. UNCLEAR also rejects numbers such as 1.280.
+        row_numbers: The original row numbers, if any rows were skipped.
+        offsets: For list elements, the index of each row's first element.
     """
 
     file: str
@@ -91,20 +93,20 @@ class Column:
         """Builds an error that applies to the whole column."""
         return BadColumn(f"{self}{why}", hint, self.name)
 
-    def bad_value(self, row: int, value: Any, why: str, hint: str) -> BadColumn:
+    def bad_value(self, row: int, value: Any, reason: str, hint: str) -> BadColumn:
         """Builds an error for an invalid value. ``row`` is zero-based."""
-        return self.row_error(row, f"{value!r} {why}", hint)
+        return self.row_error(row, f"{value!r} {reason}", hint)
 
-    def row_error(self, row: int, why: str, hint: str) -> BadColumn:
+    def row_error(self, row: int, reason: str, hint: str) -> BadColumn:
         """Builds an error for a zero-based row, without showing its value."""
         row = self._row_of(row)
-        return BadColumn(f"{self}{self._format_row(row)}: {why}", hint, self.name, row)
+        return BadColumn(f"{self}{self._format_row(row)}: {reason}", hint, self.name, row)
 
-    def unclear(self, row: int | None, why: str, hint: str) -> Unclear:
+    def unclear(self, row: int | None, reason: str, hint: str) -> Unclear:
         """Builds an error for an ambiguous value, or for the whole column if ``row`` is None."""
         row = None if row is None else self._row_of(row)
         location = "" if row is None else self._format_row(row)
-        return Unclear(f"{self}{location}: {why}", hint, self.name, row)
+        return Unclear(f"{self}{location}: {reason}", hint, self.name, row)
 
     def _row_of(self, index: int) -> int:
         if self.offsets is None:

@@ -37,7 +37,7 @@ LineFilter = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
 class _FieldCountError(BadInput):
-    """A line has more or fewer fields than the header."""
+    """Raised when a line's field count differs from the header's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class DelimitedRows(TextTableReader):
         encoding = detect_encoding(file, format.encoding)
         sample = read_sample(file, encoding)
         if not sample.strip():
-            raise BadInput(f"{file.name} is empty", "Check that it was written completely.")
+            raise BadInput(f"{file.name} is empty", "Check that the file was written completely.")
         layout = detect_layout(sample, columns, format.decimal)
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
@@ -81,7 +81,7 @@ class DelimitedRows(TextTableReader):
             yield Piece(dict(zip(names, columns, strict=True)), 0, first_row, remarks=remarks)
 
     def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
-        """Yields all columns in batches, collecting ragged notes and totals in ``lines``."""
+        """Yields batches of all columns. Skipped note and total lines are added to ``lines``."""
         read, rows_read = self._read_with_python if self.layout.spaced else self._read_with_arrow, 0
         try:
             for columns in read(names, None):
@@ -100,7 +100,7 @@ class DelimitedRows(TextTableReader):
     def _blank_out_notes(
         self, skipped_rows: list[ExtraRow], lines: Iterable[bytes]
     ) -> Iterator[bytes]:
-        """Replaces notes and totals that do not have the table's width with empty rows."""
+        """Substitutes empty rows for note and total lines that have the wrong field count."""
         separator = self.layout.separator
         empty = f"{separator * (len(self.names) - 1)}\n".encode()
         pending: list[tuple[int, bytes, list[str]]] = []
@@ -167,9 +167,9 @@ class DelimitedRows(TextTableReader):
                 raise self._translate_error(error) from None
 
     def _clean_lines(self, preprocess: LineFilter, lines: Iterable[bytes]) -> Iterator[bytes]:
-        """Removes lines that consist of spaces, except above the header and inside quotes.
+        """Removes whitespace-only lines, except above the header and inside quotes.
 
-        If backslashes escape, it also removes ``\\N`` (null), which Arrow would read as N.
+        In backslash-escaped files, also removes ``\\N`` (null), which Arrow would read as N.
         """
         separator = re.escape(self.layout.separator).encode()
         null = re.compile(rb"(?:^|(?<=" + separator + rb"))\\N(?=" + separator + rb"|\r?\n|$)")
@@ -183,7 +183,10 @@ class DelimitedRows(TextTableReader):
     def _read_with_python(
         self, names: Sequence[str], clean: LineFilter | None
     ) -> Iterator[list[pa.Array]]:
-        """Reads row by row with Python's csv, as Arrow does not skip spaces after separators."""
+        """Reads the file row by row with Python's csv module.
+
+        This is needed when separators are followed by spaces, which Arrow does not skip.
+        """
         indices = range(len(self.names))
         open_stream = partial(plain_text, clean=clean) if clean else open_text
         with open_stream(self.file, self.encoding) as text:
@@ -218,6 +221,6 @@ class DelimitedRows(TextTableReader):
 def _field_count_error(file: DelimitedRows, row: int, fields: int) -> BadInput:
     width = "1 field" if fields == 1 else f"{fields} fields"
     return _FieldCountError(
-        f"{file.file.name}, row {row}: {width} instead of {len(file.names)}",
+        f"{file.file.name}, row {row}: found {width}, expected {len(file.names)}",
         "Quote values that contain the separator, and remove any lines that are not data.",
     )

@@ -56,10 +56,10 @@ def open_text(file: DataFile, encoding: str) -> pa.NativeFile:
 def plain_text(
     file: DataFile, encoding: str, clean: Callable[[Iterable[bytes]], Iterable[bytes]] | None
 ) -> Iterator[pa.NativeFile]:
-    """Opens the file's text for Arrow's background readers, through a temporary copy if needed.
+    """Opens a text file as a native Arrow stream, using a temporary copy if necessary.
 
-    Arrow aborts the process if one of its threads still needs Python while the process ends, so
-    only its own streams are passed to it. ``clean`` modifies the lines of the copy.
+    Python-backed streams are avoided because Arrow aborts if a background thread calls into Python
+    during interpreter shutdown. ``clean`` preprocesses the lines of the copy.
     """
     if encoding == "utf-8" and clean is None:
         with open_bytes(file) as stream:
@@ -104,9 +104,10 @@ def encoding_error(file: DataFile, encoding: str) -> BadInput:
                     + after.partition(b"\n")[0][:_CONTEXT_BYTES]
                 )
                 return BadInput(
-                    f"{location}: not {encoding.upper()} text",
-                    f"If it says {excerpt.decode('cp1252', 'replace').strip()!r}, add --encoding "
-                    "cp1252. Otherwise, specify the file's encoding or save it as UTF-8.",
+                    f"{location}: not valid {encoding.upper()}",
+                    f"If the text should read {excerpt.decode('cp1252', 'replace').strip()!r}, "
+                    "add --encoding cp1252. Otherwise, specify the file's encoding or save it "
+                    "as UTF-8.",
                 )
             line += chunk.count(10)
-    return BadInput(f"{file.name} is not {encoding} text", "Specify its encoding with --encoding.")
+    return BadInput(f"{file.name} is not valid {encoding}", "Specify its encoding with --encoding.")

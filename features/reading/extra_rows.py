@@ -110,28 +110,32 @@ def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
 def extra_rows(
     names: Sequence[str], columns: Sequence[pa.Array], first_row: int, decimal: str | None
 ) -> dict[int, ExtraRow]:
-    """Finds certain and suspected non-data rows, keyed by index. Columns are text or bytes."""
+    """Finds confirmed and suspected non-data rows, keyed by row index.
+
+    ``columns`` must be string or binary arrays.
+    """
     if len(columns) < 2 or not len(columns[0]):
         return {}
-    sheet = _RowClassifier(
+    classifier = _RowClassifier(
         names, [column.cast(pa.binary()) for column in columns], decimal, first_row
     )
     extra: dict[int, ExtraRow] = {}
-    for row in sheet.candidates():
-        cells = sheet.cells(row)
-        if sheet.is_reordered_header(cells):
+    for row in classifier.candidates():
+        cells = classifier.cells(row)
+        if classifier.is_reordered_header(cells):
             raise BadInput(
-                f"row {first_row + row} repeats the header in another order: {', '.join(cells)}",
-                "Move the remaining rows to a second file. Columns are then matched by name.",
+                f"row {first_row + row} repeats the header with a different column order: "
+                f"{', '.join(cells)}",
+                "Split the file at this row. Columns in separate files are matched by name.",
             )
-        if any(cells) and (verdict := sheet.judge(row, cells)):
+        if any(cells) and (verdict := classifier.judge(row, cells)):
             kind, is_certain = verdict
             text = next(filter(None, cells))
             extra[row] = ExtraRow(f"row {first_row + row}", kind, text, is_kept=not is_certain)
             if is_certain:
-                sheet.leave_out(row, kind)
+                classifier.leave_out(row, kind)
     skipped_rows = [index for index, row in extra.items() if not row.is_kept]
-    for row, label in sheet.subtotals(skipped_rows).items():
+    for row, label in classifier.subtotals(skipped_rows).items():
         extra.setdefault(row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True))
     return dict(sorted(extra.items()))
 
@@ -159,7 +163,7 @@ class _ColumnProfile:
 
 
 class _RowClassifier:
-    """A batch of rows to classify. For speed, only candidates are inspected individually."""
+    """Detects non-data rows in a batch. For speed, only likely candidates are inspected."""
 
     def __init__(
         self, names: Sequence[str], columns: Sequence[pa.Array], decimal: str | None, first_row: int
@@ -210,10 +214,10 @@ class _RowClassifier:
         """Checks whether a row repeats the header names in a different order."""
         is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
         has_words = is_reordered and not any(map(_NUMBER.fullmatch, cells))
-        return has_words and any(shape.is_typed for shape in self._column_profiles)
+        return has_words and any(profile.is_typed for profile in self._column_profiles)
 
     def leave_out(self, row: int, kind: str) -> None:
-        """Excludes a row from the sums of later ones, and starts a new group for subtotals."""
+        """Excludes a row from the running sums and starts a new subtotal group."""
         self._skipped_sums += np.nan_to_num([self._number(cell) for cell in self.cells(row)])
         self._group_start = row + 1
         self._skipped_count += 1
@@ -225,7 +229,7 @@ class _RowClassifier:
 
     def _number_columns(self, skipped_rows: list[int]) -> Iterator[npt.NDArray[np.float64]]:
         for index in (
-            index for index, shape in enumerate(self._column_profiles) if shape.is_number
+            index for index, profile in enumerate(self._column_profiles) if profile.is_number
         ):
             numbers = None
             if self._decimal != ",":
@@ -260,12 +264,14 @@ class _RowClassifier:
         # The first cell of a header can have a byte-order mark, where files were concatenated.
         index = max((index for index, name in enumerate(self._names) if name), default=0)
         names = pa.array([name.encode() for name in self._names], pa.binary())
-        in_any_order = _to_mask(pc.is_in(self._columns[index], names))
-        if not in_any_order.any():
-            return in_any_order
+        all_cells_are_names = _to_mask(pc.is_in(self._columns[index], names))
+        if not all_cells_are_names.any():
+            return all_cells_are_names
         for column in self._columns:
-            in_any_order = in_any_order & _to_mask(pc.is_in(column, names))
-        return in_any_order | _to_mask(pc.equal(self._columns[index], self._names[index].encode()))
+            all_cells_are_names = all_cells_are_names & _to_mask(pc.is_in(column, names))
+        return all_cells_are_names | _to_mask(
+            pc.equal(self._columns[index], self._names[index].encode())
+        )
 
     @cached_property
     def _column_profiles(self) -> list[_ColumnProfile]:
@@ -292,24 +298,24 @@ class _RowClassifier:
         )
 
     def _blanks(self, cells: Sequence[str]) -> list[_ColumnProfile]:
-        """Returns the normally filled columns that are blank in this row."""
+        """Returns the columns that are blank in this row but usually contain a value."""
         pairs = zip(cells, self._column_profiles, strict=True)
-        return [shape for cell, shape in pairs if shape.is_filled and _is_blank(cell)]
+        return [profile for cell, profile in pairs if profile.is_filled and _is_blank(cell)]
 
     def _has_units(self, cells: Sequence[str]) -> bool:
         pairs = [
             (c, s) for c, s in zip(cells, self._column_profiles, strict=True) if not _is_blank(c)
         ]
-        number_cells = [cell for cell, shape in pairs if shape.is_number]
+        number_cells = [cell for cell, profile in pairs if profile.is_number]
         if not pairs:  # only dashes, for numbers without a unit
             return self._last >= _MIN_ROWS and not all(cells) and len(self._blanks(cells)) > 2
         if not number_cells or self._last < _MIN_ROWS or any(map(_NUMBER.fullmatch, number_cells)):
             return False
-        text_cells = [cell for cell, shape in pairs if not shape.is_number]
+        text_cells = [cell for cell, profile in pairs if not profile.is_number]
         if not all(map(_UNIT.fullmatch, text_cells)):
             return False
-        is_known = any(map(_UNIT.fullmatch, number_cells))
-        return is_known or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
+        has_known_unit = any(map(_UNIT.fullmatch, number_cells))
+        return has_known_unit or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
     def _classify_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         texts = [i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))]
@@ -354,13 +360,13 @@ class _RowClassifier:
         return (TOTALS, False) if is_alone and (blanks or is_plain) else None
 
     def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
-        """Checks for a word in place of the id, a blank time, and at least one more blank."""
+        """Checks whether a row has a label as its id, no timestamp, and another blank cell."""
         blanks = self._blanks(cells)
         has_no_id = self._column_profiles[index].has_ids and not _looks_like_code(cells[index])
-        return has_no_id and len(blanks) > 1 and any(shape.is_date for shape in blanks)
+        return has_no_id and len(blanks) > 1 and any(profile.is_date for profile in blanks)
 
     def _adds_up(self, row: int, cells: Sequence[str], label: str) -> bool:
-        """Checks whether a row sums other rows, ruling out coincidences among small numbers."""
+        """Checks whether a row is the sum of other rows, ignoring likely coincidences."""
         numbers = {i: n for i, n in self._numbers(cells).items() if n}
         if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
             return True
@@ -368,8 +374,10 @@ class _RowClassifier:
         if all(numbers[column] == 1 and self._has_flags(column) for column in sums):
             return False  # a flag often equals the sum of the flags above it
         previous_row = self.cells(row - 1) if row else []
-        names_group = any(cell and label != cell and cell in label.split() for cell in previous_row)
-        if names_group or _UNAMBIGUOUS_LABEL.search(label):
+        mentions_group = any(
+            cell and label != cell and cell in label.split() for cell in previous_row
+        )
+        if mentions_group or _UNAMBIGUOUS_LABEL.search(label):
             return True
         all_match = len(sums) == len(numbers)
         if all_match and self._has_subtotals:
@@ -415,11 +423,11 @@ class _RowClassifier:
 
     @cached_property
     def _values(self) -> frozenset[str]:
-        """Label-like strings that occur in complete rows and are therefore ordinary values."""
+        """Strings that resemble total labels but appear in complete rows, so count as data."""
         complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
-        for column, shape in zip(self._columns, self._column_profiles, strict=True):
-            if shape.is_filled:
+        for column, profile in zip(self._columns, self._column_profiles, strict=True):
+            if profile.is_filled:
                 complete &= _to_mask(column.is_valid()) & ~_to_mask(pc.is_in(column, placeholders))
         texts = (column.filter(pa.array(complete)).unique() for column in self._columns)
         return frozenset(_decode_cell(cell) for column in texts for cell in column.to_pylist())
@@ -472,9 +480,13 @@ class _RowClassifier:
         """
         indices = []
         for index, number in self._numbers(cells).items():
-            running = self._running_sums(index)
-            starts = (self._skipped_sums[index], running[self._group_start])
-            sums = [running[row] - start for start in starts] if row else [running[-1] - number]
+            prefix_sums = self._running_sums(index)
+            starts = (self._skipped_sums[index], prefix_sums[self._group_start])
+            sums = (
+                [prefix_sums[row] - start for start in starts]
+                if row
+                else [prefix_sums[-1] - number]
+            )
             if number and any(math.isclose(number, s, rel_tol=1e-5, abs_tol=0.011) for s in sums):
                 indices.append(index)
         return indices

@@ -57,10 +57,10 @@ def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[st
 
 def differ_in_scale(small: Floats, large: Floats) -> bool:
     """Checks whether two positive samples differ enough to suggest different units."""
-    is_apart = np.quantile(small, 0.75) < np.quantile(large, 0.25)
+    is_separated = np.quantile(small, 0.75) < np.quantile(large, 0.25)
     is_counter = np.ptp(small) == len(small) - 1
     return bool(
-        np.median(large) >= _MIN_SCALE_RATIO * np.median(small) and is_apart and not is_counter
+        np.median(large) >= _MIN_SCALE_RATIO * np.median(small) and is_separated and not is_counter
     )
 
 
@@ -97,8 +97,8 @@ def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[st
         if abs(hours) > _SHIFT_HOURS + noise:
             direction = "later" if hours > 0 else "earlier"
             yield (
-                f"{name} is about {abs(hours):.0f} hours {direction} "
-                f"in the day in {after.name} than in {before.name}. If their time zones differ, "
+                f"the time of day in column {name} is about {abs(hours):.0f} hours {direction} "
+                f"in {after.name} than in {before.name}. If the files use different time zones, "
                 "include a UTC offset, as in 2025-01-31T10:00:00+01:00"
             )
             return

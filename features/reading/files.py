@@ -71,7 +71,7 @@ def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     """
     files = [file for path in paths for file in _list_files(Path(path))]
     if not files:
-        raise BadInput("no file was given", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
+        raise BadInput("no files specified", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
     parquet = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
     absolute = [PurePosixPath(file.resolve()) for file in parquet]
     folders = (folder for file in absolute for folder in file.parents)
@@ -118,13 +118,16 @@ def _walk_folder(folder: Path) -> Iterator[tuple[Path, str | None]]:
     """Walks a folder in sorted order, yielding each entry and the reason to skip it, if any."""
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
-            yield entry, "names that begin with _ or a dot are only read if you pass them directly"
+            yield (
+                entry,
+                "files whose names start with _ or a dot are only read if passed explicitly",
+            )
         elif entry.is_file():
             yield entry, None
         elif not entry.is_dir():
             yield entry, "broken links and special files cannot be read"
         elif entry.is_symlink():
-            yield entry, "links to folders are only followed if you pass them directly"
+            yield entry, "symbolic links to folders are only followed if passed explicitly"
         elif os.access(entry, os.R_OK | os.X_OK):
             yield from _walk_folder(entry)
         else:

@@ -59,14 +59,14 @@ class Format:
             if name in BY_COLUMN:
                 object.__setattr__(self, name, _freeze_option(name, value))
             elif not isinstance(value, str):
-                raise BadInput(f"{name}={value!r} is not a string", "Put it in quotes.")
+                raise BadInput(f"{name}={value!r} must be a string", "Put the value in quotes.")
         if self.times is not None and self.times not in UNITS:
             _check_zone(self.times)
         _check_choice("dates", self.dates, DATES)
         _check_choice("decimal", self.decimal, DECIMALS)
         if self.encoding is not None and not _is_encoding(self.encoding):
             what = f"unknown encoding {self.encoding!r}"
-            raise BadInput(what, "Use, for example, cp1252 or utf-16.")
+            raise BadInput(what, "Use an encoding such as cp1252 or utf-16.")
 
     @property
     def zone(self) -> str | None:

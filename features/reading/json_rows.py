@@ -57,7 +57,7 @@ class JsonRows(FileReader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Infers column names from the first rows. Raises BadInput if a row is not an object."""
         encoding = detect_encoding(file, format.encoding)
-        single, repeated = _single_object(file, encoding)
+        single, duplicate_keys = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
         rows = _iter_objects(file, encoding, document, lambda position, keys: None)
         sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
@@ -74,19 +74,19 @@ class JsonRows(FileReader):
             list(names),
             encoding=encoding,
             document=document,
-            repeated=repeated,
+            repeated=duplicate_keys,
             reads_every_key=reads_every_key,
         )
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Yields the named columns in batches, as lists of JSON values."""
-        used = {*names, *(part for name in names for part in name.split("."))}
+        used_keys = {*names, *(part for name in names for part in name.split("."))}
 
         def reject_duplicates(position: str, keys: Sequence[str]) -> None:
             for key in keys:
-                if self.reads_every_key or key in used:
+                if self.reads_every_key or key in used_keys:
                     raise BadInput(
-                        f"{self.file.name}{position}: an object has two values for {key!r}",
+                        f"{self.file.name}{position}: duplicate JSON key {key!r}",
                         "Remove or rename the duplicate key.",
                     )
 
@@ -104,8 +104,8 @@ class JsonRows(FileReader):
     def _late_fields_warning(self, names: Sequence[str]) -> str:
         listing = ", ".join(map(repr, names[:_MAX_LISTED])) + ", …" * (len(names) > _MAX_LISTED)
         return (
-            f"{self.file.name}: skipped {listing}, which the first {_PIECE_ROWS:,} rows do not "
-            "have. To load such a field, add it to schema= exactly as the file spells it"
+            f"{self.file.name}: skipped {listing} (not present in the first {_PIECE_ROWS:,} rows). "
+            "To load a skipped field, add its exact name to schema="
         )
 
 
@@ -131,8 +131,8 @@ def value_of(row: Mapping[str, Any], name: str) -> Any:
     if name in row or "." not in name:
         return row.get(name)
     top, _, rest = name.partition(".")
-    inside = row.get(top)
-    return value_of(inside, rest) if isinstance(inside, Mapping) else None
+    nested_value = row.get(top)
+    return value_of(nested_value, rest) if isinstance(nested_value, Mapping) else None
 
 
 def _iter_objects(
@@ -166,10 +166,10 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
                 return None, []
             text = start + stream.read(_MAX_OBJECT_CHARS)
             document = parse_json(text)
-            repeated = repeated_keys(text) if may_repeat_keys(text, document) else []
+            duplicate_keys = repeated_keys(text) if may_repeat_keys(text, document) else []
     except (ValueError, pa.ArrowInvalid, OSError):
         return None, []  # the error is reported when the rows are read
-    return (document, repeated) if isinstance(document, dict) else (None, [])
+    return (document, duplicate_keys) if isinstance(document, dict) else (None, [])
 
 
 def _read_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
@@ -199,7 +199,7 @@ def _parse_lines(
         try:
             value = json.loads(line)  # takes NaN and Infinity, which Python and others write
         except json.JSONDecodeError as error:
-            what = f"{file.name}, line {number}: not JSON ({error.msg})"
+            what = f"{file.name}, line {number}: invalid JSON ({error.msg})"
             raise BadInput(what, _HINT) from None
         if may_repeat_keys(line, value):
             check(f", line {number}", repeated_keys(line))
@@ -207,10 +207,10 @@ def _parse_lines(
 
 
 def _read_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Rows:
-    """Parses one object at a time, to limit memory use."""
-    repeated = RepeatedKeys()
+    """Streams objects from a JSON array one at a time to limit memory use."""
+    duplicate_hook = RepeatedKeys()
     decoder, text = (
-        json.JSONDecoder(object_pairs_hook=repeated),
+        json.JSONDecoder(object_pairs_hook=duplicate_hook),
         io.TextIOWrapper(stream, "utf-8-sig"),
     )
     buffer, offset, number = text.read(_CHARACTERS).lstrip()[1:], 0, 1
@@ -225,20 +225,20 @@ def _read_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> R
             if buffer.startswith("["):
                 continue
             if "{" in buffer:
-                raise BadInput(f"{file.name} has more objects after the end of its array", _HINT)
+                raise BadInput(f"{file.name} contains extra objects after the JSON array", _HINT)
             return
         try:
             value, offset = decoder.raw_decode(buffer, offset)
         except json.JSONDecodeError as error:
-            more = text.read(_CHARACTERS)
-            if not more or len(buffer) - offset > _MAX_OBJECT_CHARS:
-                what = f"{file.name}, object {number}: not JSON ({error.msg})"
+            chunk = text.read(_CHARACTERS)
+            if not chunk or len(buffer) - offset > _MAX_OBJECT_CHARS:
+                what = f"{file.name}, object {number}: invalid JSON ({error.msg})"
                 raise BadInput(what, _HINT) from None
-            buffer, offset = buffer[offset:] + more, 0
+            buffer, offset = buffer[offset:] + chunk, 0
             continue
-        if repeated.keys:
-            check(f", object {number}", repeated.keys)
-            repeated.keys.clear()
+        if duplicate_hook.keys:
+            check(f", object {number}", duplicate_hook.keys)
+            duplicate_hook.keys.clear()
         yield number, _require_object(file, f"object {number}", value)
         number += 1
 

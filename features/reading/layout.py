@@ -33,12 +33,14 @@ Row = tuple[int, list[str]]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The layout of delimited text.
+    """The detected dialect and header position of a delimited text file.
 
-    ``lines`` is the number of lines up to and including the header. ``spaced`` means that
-    separators are followed by spaces, ``has_blank`` that some lines consist of spaces, and
-    ``escaped`` that quotes are escaped with a backslash, as MySQL and Spark do, instead of being
-    doubled. ``decimal`` is explained at ``Column``.
+    Attributes:
+        lines: The number of lines up to and including the header.
+        spaced: Whether separators are followed by spaces.
+        has_blank: Whether the file contains whitespace-only lines.
+        escaped: Whether quotes are backslash-escaped (MySQL, Spark) instead of doubled.
+        decimal: The decimal separator; see ``Column``.
     """
 
     separator: str
@@ -65,7 +67,8 @@ class TextTableReader(FileReader):
     ) -> Piece:
         """Builds a batch of the named columns, dropping empty rows and non-data rows.
 
-        ``lines`` were skipped earlier, and are reported together with those rows.
+        ``lines`` lists the lines that the parser already skipped, which are included in the batch's
+        warnings.
         """
         values = {name: columns[self.names.index(name)] for name in names}
         extra = extra_rows(self.names, columns, first_row, self.layout.decimal)
@@ -89,7 +92,7 @@ class TextTableReader(FileReader):
         filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
         is_lost = is_empty & np.any(filled, axis=0)
         is_lost[list(extra)] = False  # these have their own remark
-        kind = "values only in columns that are not read"
+        kind = "values only in ignored columns"
         rows = np.flatnonzero(is_lost) + first_row
         more = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
         return (f"{self.file.name}: skipped row {rows[0]} with {kind}{more}",) if len(rows) else ()
@@ -129,9 +132,9 @@ def detect_decimal(
     columns: Mapping[str, DType],
     separator: str,
 ) -> str | None:
-    """Infers the decimal separator from sample rows. Returns UNCLEAR if either is plausible.
+    """Infers the decimal separator from sample rows, or returns UNCLEAR if it is ambiguous.
 
-    Columns of unknown type are only considered if none is declared as float.
+    Untyped columns are only considered if no column is declared as float.
     """
     types = {normalize_name(name): dtype for name, dtype in columns.items()}
     kinds = [types.get(normalize_name(name)) for name in names]

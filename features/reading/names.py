@@ -26,8 +26,8 @@ def match_columns(
 ) -> dict[str, str]:
     """Maps each declared column to its matching name in ``file_columns``, if any.
 
-    ``Order ID`` and ``ORDER_ID`` match ``order_id`` unless the file has that name, too. Raises
-    BadInput if several columns of the file match one.
+    An exact match takes priority. Otherwise, variants such as ``Order ID`` and ``ORDER_ID`` match
+    ``order_id``. Raises BadInput if a match is ambiguous.
     """
     by_spelling: dict[str, list[str]] = {}
     for name in file_columns:
@@ -38,10 +38,10 @@ def match_columns(
     for name in columns:
         exact, similar = file_columns.count(name), by_spelling.get(normalize_name(name), [])
         if exact > 1:
-            raise BadInput(f"{file_name} has two columns {name!r}", "Rename one column.")
+            raise BadInput(f"{file_name} has two columns named {name!r}", "Rename one column.")
         if not exact and len(similar) > 1:
-            both = " and ".join(map(repr, similar))
-            what = f"{file_name} has {both}: either could be {name!r}"
+            candidate_list = " and ".join(map(repr, similar))
+            what = f"{file_name} has ambiguous columns: {candidate_list} each match {name!r}"
             raise BadInput(what, "Rename one column.")
         if similar:
             names[name] = name if exact else similar[0]

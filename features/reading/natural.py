@@ -93,15 +93,17 @@ def infer_cast(column: Column, texts: pa.Array, kind: pa.DataType) -> pa.Array:
     if pa.types.is_string(kind):
         return texts
     if pa.types.is_null(kind):
-        what = f"column {column.name!r} has only words such as NA, which were read as null"
+        what = (
+            f"column {column.name!r} contains only placeholders such as NA, which were read as null"
+        )
         column.remarks.add(what, pc.not_equal(texts, "").true_count)
         return pa.nulls(len(texts))
-    present = replace_with_null(texts, MISSING)
-    values = _KINDS[kind](column, present)
-    if pa.types.is_floating(kind) and pc.count_distinct(values) != pc.count_distinct(present):
+    non_null = replace_with_null(texts, MISSING)
+    values = _KINDS[kind](column, non_null)
+    if pa.types.is_floating(kind) and pc.count_distinct(values) != pc.count_distinct(non_null):
         column.remarks.sentences.append(
-            f"column {column.name!r} was read as numbers, so spellings such as 1.1 and 1.10 became "
-            "equal. If they are codes, pass the rows as Parquet or as a data frame"
+            f"column {column.name!r} was read as numbers, so values such as 1.1 and 1.10 are "
+            "treated as equal. If the values are codes, pass the rows as Parquet or a data frame"
         )
     return values
 
@@ -126,7 +128,7 @@ def natural_type(arrow: pa.DataType) -> tuple[DType | None, str]:
     if kind in ("list", "map"):
         inner, _ = natural_type(arrow.value_type if kind == "list" else arrow.item_type)
         dtype = f"list<{inner}>" if kind == "list" else f"map<str,{inner}>"
-        return (dtype if inner in SCALARS else None), f"no feature can read {arrow}"
+        return (dtype if inner in SCALARS else None), f"features cannot use type {arrow}"
     return _TYPES.get(kind), "it has no values" if kind == "null" else f"it is {arrow}"
 
 
@@ -168,6 +170,8 @@ def _to_array(column: Column, values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
     except OverflowError:
-        raise column.refused(" has integers beyond 64 bits", "Store them as strings.") from None
+        raise column.refused(
+            " contains integers that exceed 64 bits", "Store them as strings."
+        ) from None
     except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
         raise column.refused(f" mixes types: {error}", "Use one type.") from None

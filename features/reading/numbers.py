@@ -92,14 +92,14 @@ def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
         return None
 
 
-def infer_decimal_separator(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | None:
+def infer_decimal_separator(numbers: Iterable[str], integers: Iterable[str] = ()) -> str | None:
     """Infers the decimal separator. Returns None if the evidence is missing or conflicting.
 
-    ``whole`` are numbers without a fraction.
+    ``integers`` contains the values from integer columns.
     """
-    numbers, whole = [_strip_sign(n) for n in numbers], [_strip_sign(n) for n in whole]
-    separators = _implied_separators(numbers, whole) or _implied_separators(
-        _strip_units(numbers), _strip_units(whole)
+    numbers, integers = [_strip_sign(n) for n in numbers], [_strip_sign(n) for n in integers]
+    separators = _implied_separators(numbers, integers) or _implied_separators(
+        _strip_units(numbers), _strip_units(integers)
     )
     return separators.pop() if len(separators) == 1 else None
 
@@ -110,10 +110,10 @@ def _strip_sign(text: str) -> str:
     return text.strip("()-") if text.endswith((")", "-")) and re.match(_NEGATIVE, text) else text
 
 
-def _implied_separators(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
+def _implied_separators(numbers: Iterable[str], integers: Iterable[str]) -> set[str]:
     separators = {sign for n in numbers for sign, form in _UNAMBIGUOUS.items() if form.fullmatch(n)}
     return separators | {
-        sign for n in whole for sign, form in _GROUPED_INTEGER.items() if form.fullmatch(n)
+        sign for n in integers for sign, form in _GROUPED_INTEGER.items() if form.fullmatch(n)
     }
 
 
@@ -138,21 +138,26 @@ def parse_floats(column: Column, texts: pa.Array) -> pa.Array:
         _check_values(column, texts, pc.invert(_matches(texts, _AMBIGUOUS)), "float")
     if column.decimal != "," and not column.format.decimal:
         column.remarks.add(
-            f"column {column.name!r} may need --decimal , for thousands: numbers like 1.250 were "
-            "read as fractions",
+            f"column {column.name!r} may use a period as its thousands separator (if so, pass "
+            "--decimal ,): numbers like 1.250 were read as decimals",
             _count_possible_thousands(texts),
         )
     infinite = pc.fill_null(pc.is_inf(numbers), False)
     if pc.any(infinite).as_py():  # such as the id 4758E59000
-        bad = pc.index(pc.and_(infinite, _matches(texts, r"\d")), True).as_py()
-        if bad >= 0:
+        bad_row = pc.index(pc.and_(infinite, _matches(texts, r"\d")), True).as_py()
+        if bad_row >= 0:
             hint = "Declare the column as str if these are ids."
-            raise column.bad_value(bad, texts[bad].as_py(), "is too large for a float", hint)
+            raise column.bad_value(
+                bad_row, texts[bad_row].as_py(), "is too large for a float", hint
+            )
     return numbers
 
 
 def _count_possible_thousands(texts: pa.Array) -> int:
-    """Counts numbers like 1.250. Returns 0 if there are few, or any point must be decimal."""
+    """Counts numbers such as 1.250, whose period may be a thousands separator.
+
+    Returns 0 if there are too few such numbers, or if any value clearly uses a decimal point.
+    """
     for part in (texts[:_PROBE_ROWS], texts):  # the first rows usually rule it out
         dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
         if _matches(dotted, _AMBIGUOUS).false_count:
@@ -207,8 +212,8 @@ def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataTyp
     try:
         return pc.cast(numbers, kind)
     except pa.ArrowInvalid:
-        bad = column.find_first_invalid(numbers, lambda some: pc.cast(some, kind))
-    raise column.bad_value(bad, texts[bad].as_py(), f"is not {dtype}", HINTS[dtype])
+        bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, kind))
+    raise column.bad_value(bad_row, texts[bad_row].as_py(), f"is not {dtype}", HINTS[dtype])
 
 
 def _matches(texts: pa.Array, pattern: str) -> pa.Array:
@@ -217,10 +222,10 @@ def _matches(texts: pa.Array, pattern: str) -> pa.Array:
 
 def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
     """Raises BadColumn for the first invalid value, suggesting a format option if possible."""
-    bad = pc.index(allowed, False).as_py()
-    if bad < 0:
+    bad_row = pc.index(allowed, False).as_py()
+    if bad_row < 0:
         return
-    text = texts[bad].as_py()
+    text = texts[bad_row].as_py()
     forms = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
     number = _strip_sign(text).lstrip("+-")
     candidates = [
@@ -228,7 +233,7 @@ def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str
     ]
     if len(candidates) == 2 and column.decimal not in candidates:
         hint = "Specify the decimal separator with --decimal , or --decimal ."
-        raise column.unclear(bad, f"{text!r} can be read in two ways", hint)
+        raise column.unclear(bad_row, f"{text!r} is an ambiguous number", hint)
     if candidates:
         reason = (
             f", as the decimal separator is {column.decimal!r}"
@@ -236,16 +241,18 @@ def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str
             else ""
         )
         raise column.bad_value(
-            bad, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"
+            bad_row, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"
         )
     if forms and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
         hint = "Use a leading minus sign for negative numbers and no sign for positive numbers."
-        raise column.bad_value(bad, text, f"is not {dtype}, because its sign is unclear", hint)
+        raise column.bad_value(
+            bad_row, text, f"is not {dtype}, because its sign is ambiguous", hint
+        )
     if forms and (unit := unit_of(text)):
         option = json.dumps({column.name: unit}, ensure_ascii=False)
         hint = f"Remove {unit}, or add units={option} to the source if all values use this unit."
-        raise column.bad_value(bad, text, f"is not {dtype}", hint)
-    raise column.bad_value(bad, text, f"is not {dtype}", HINTS[dtype])
+        raise column.bad_value(bad_row, text, f"is not {dtype}", hint)
+    raise column.bad_value(bad_row, text, f"is not {dtype}", HINTS[dtype])
 
 
 HINTS = {

@@ -1,4 +1,4 @@
-"""The file reader interface: column names, and rows in bounded batches."""
+"""The interface for file readers, which expose column names and read rows in batches."""
 
 from __future__ import annotations
 
@@ -33,9 +33,13 @@ def row_ranges(rows: Sequence[int], max_rows: int) -> Iterator[range]:
 class Piece:
     """A batch of rows from a file, in the file's native types.
 
-    ``first_row`` counts from 1. Columns are Arrow arrays or lists of JSON values. ``decimal`` is
-    the decimal separator (see ``Column``). If rows were skipped,
-    ``row_numbers`` has the numbers of the remaining ones, and ``remarks`` the reasons.
+    Columns are Arrow arrays or lists of JSON values.
+
+    Attributes:
+        first_row: The one-based number of the batch's first row.
+        decimal: The decimal separator; see ``Column``.
+        row_numbers: The original row numbers, if any rows were skipped.
+        remarks: Warnings that explain why rows were skipped.
     """
 
     columns: Mapping[str, Any]
@@ -50,10 +54,13 @@ class Piece:
 class FileReader(ABC):
     """Base class for format-specific file readers.
 
-    ``names`` are its columns, with nested objects flattened (address.city); ``top`` are its
-    top-level columns. For JSON, these are the columns of the first rows. ``schema`` has the types
-    of both, or is None for text and JSON. ``rows`` is the number of rows, or 0 if the file does not
-    record it.
+    For JSON files, the columns are inferred from the first rows.
+
+    Attributes:
+        names: The column names, with nested objects flattened (``address.city``).
+        top: The top-level column names.
+        schema: The types of the flattened and top-level columns, or None for text and JSON.
+        rows: The row count, or 0 if the file does not record it.
     """
 
     file: DataFile

@@ -32,7 +32,7 @@ def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ..
 
 @dataclass(slots=True)
 class _QuotedValue:
-    """A quoted value: its first line, and the line breaks and separators in it so far."""
+    """The scan state of a quoted value: its start line, line break count and separator count."""
 
     line: int
     breaks: int = 0
@@ -71,7 +71,7 @@ class _QuoteScanner:
         """Returns the collected warnings. Raises BadInput if the text ends inside quotes."""
         if self._value:
             raise BadInput(
-                f"{self._name}, line {self._value.line}: a quote is never closed",
+                f"{self._name}, line {self._value.line}: unterminated quoted value",
                 f"Add the closing quote, or check that the file was written completely. {_HINT}",
             )
         return tuple(
@@ -103,11 +103,13 @@ class _QuoteScanner:
         self._value, line = None, self._line_at(block, end)
         if self._field_end.match(block, end + 1):
             if 0 < value.separators == value.breaks * (len(self._layout.names) - 1):
-                self._warn(value, "lines that look like rows are read as one quoted value")
+                self._warn(
+                    value, "a quoted value spans multiple lines that look like separate rows"
+                )
         elif value.breaks:
             raise BadInput(
-                f"{self._name}, line {value.line}: a quote is not closed before the next one, "
-                f"in line {line}",
+                f"{self._name}, line {value.line}: missing closing quote before the next quote "
+                f"on line {line}",
                 f"Add the closing quote. {_HINT}",
             )
         elif line > self._layout.lines:

@@ -97,7 +97,7 @@ def normalize_date(text: str, order: str | None) -> tuple[str, bool]:
 def date_of_digits(number: int, order: str) -> str:
     """Formats a number such as 950324, 24031995 or 202511 as YYYY-MM-DD, without validation.
 
-    ``order`` is the order of its parts, or ``months``.
+    ``order`` is the date field order, or ``months`` for a year and month without a day.
     """
     digits = f"{number:06}" if number < 10**6 else f"{number:08}"
     if order == MONTHS:

@@ -19,11 +19,12 @@ _MAX_EXACT_INT = 2**53
 
 @dataclass(frozen=True, slots=True)
 class _CompactFormat:
-    """A compact time format, such as YYYYMMDDhhmm.
+    """A digits-only timestamp format, such as YYYYMMDDhhmm.
 
-    ``unit`` is the unit in which such numbers are also plausible Unix timestamps, if any.
-    ``is_evident`` means that this reading is too unlikely to need confirmation. Years before
-    ``first_year`` are not considered.
+    Attributes:
+        unit: The unit in which such numbers are also plausible Unix timestamps, if any.
+        is_evident: Whether a Unix timestamp is unlikely enough to rule out without confirmation.
+        first_year: The earliest year that the format accepts.
     """
 
     name: str
@@ -65,44 +66,45 @@ _FORMATS = (
 def compact_time_mask(numbers: pa.Array) -> pa.Array:
     """Returns a mask of the numbers that match the dominant compact timestamp format."""
     integers = _to_integers(numbers)
-    forms = _likely_formats(integers)
-    return pa.array(forms[0].read(integers)[1] if forms else np.zeros(len(integers), np.bool_))
+    formats = _likely_formats(integers)
+    return pa.array(formats[0].read(integers)[1] if formats else np.zeros(len(integers), np.bool_))
 
 
 def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
-    """Parses compact times as local times. Returns None if the numbers are not compact times.
+    """Parses numbers such as 202503011230 as local timestamps.
 
-    Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
+    Returns None if the numbers do not match a compact format. Raises Unclear if the values are
+    ambiguous, and BadColumn if a value is invalid.
     """
     integers = _to_integers(numbers)
-    if not (forms := _likely_formats(integers)):
+    if not (formats := _likely_formats(integers)):
         return None
-    form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
+    form, is_null = formats[0], numbers.is_null().to_numpy(zero_copy_only=False)
     micros, is_valid = form.read(integers)
-    unit_hint = f" If they are Unix timestamps, use --times {form.unit}." if form.unit else ""
-    if len(bad := np.flatnonzero(~is_valid & ~is_null)):
+    unit_hint = f" For Unix timestamps, use --times {form.unit}." if form.unit else ""
+    if len(bad_rows := np.flatnonzero(~is_valid & ~is_null)):
         reason, hint = (
-            f"does not match the format of the other times ({form.name})",
+            f"does not match the column's timestamp format ({form.name})",
             f"Correct the value.{unit_hint}",
         )
-        raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), reason, hint)
+        raise column.bad_value(int(bad_rows[0]), numbers[bad_rows[0]].as_py(), reason, hint)
     row = int(np.argmax(is_valid))
     if pa.types.is_floating(numbers.type) and integers[row] > _MAX_EXACT_INT:
-        reason = "has lost its last digits, because it is stored as a float"
+        reason = "has lost precision because it is stored as a float"
         raise column.bad_value(
-            row, int(integers[row]), reason, "Store the column as text or integers."
+            row, int(integers[row]), reason, "Store the column as strings or integers."
         )
-    if len(forms) > 1:
-        reason = f"{integers[row]} can be read as {form.name} or as {forms[1].name}"
+    if len(formats) > 1:
+        reason = f"{integers[row]} is ambiguous: it matches both {form.name} and {formats[1].name}"
         raise column.unclear(
-            row, reason, f"If they are dates, format them as 2025-03-01T12:30.{unit_hint}"
+            row, reason, f"If the values are dates, format them as 2025-03-01T12:30.{unit_hint}"
         )
-    is_decided = form.is_evident or column.format.dates == "year-first"
-    if not is_decided or column.format.zone is None:
-        options = [] if is_decided else ["--dates year-first"]
-        options += [] if column.format.zone else ["their zone, such as --times UTC"]
+    is_unambiguous = form.is_evident or column.format.dates == "year-first"
+    if not is_unambiguous or column.format.zone is None:
+        options = [] if is_unambiguous else ["--dates year-first"]
+        options += [] if column.format.zone else ["a time zone, such as --times UTC"]
         caveat = "but may be a Unix timestamp" if form.unit else "without a time zone"
-        hint = f"To read them as {form.name}, add {' and '.join(options)}.{unit_hint}"
+        hint = f"To parse the values as {form.name}, add {' and '.join(options)}.{unit_hint}"
         raise column.unclear(row, f"{integers[row]} looks like {form.name}, {caveat}", hint)
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
@@ -126,7 +128,7 @@ def _likely_formats(numbers: Integers) -> list[_CompactFormat]:
     best_count = max(counts.values(), default=0)
     if best_count <= len(sample) / 2:
         return []
-    forms = [form for form, count in counts.items() if count == best_count]
-    if len(forms) > 1:  # rows outside of the sample may decide
-        forms = [form for form in forms if form.read(numbers[numbers != 0])[1].all()] or forms
-    return forms
+    formats = [form for form, count in counts.items() if count == best_count]
+    if len(formats) > 1:  # rows outside of the sample may decide
+        formats = [form for form in formats if form.read(numbers[numbers != 0])[1].all()] or formats
+    return formats

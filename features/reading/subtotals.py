@@ -24,9 +24,10 @@ _MIN_TERMS = 1.5
 def subtotal_rows(
     texts: Iterable[pa.Array], numbers: Callable[[], Iterable[npt.NDArray[np.float64]]]
 ) -> dict[int, str]:
-    """Finds labeled rows whose sum equals the sum of all other rows. Returns labels by index.
+    """Finds labeled rows whose sum equals the sum of all other rows.
 
-    ``numbers`` returns the numeric columns, and is only called if one of ``texts`` has labels.
+    Returns the labels by row index. ``numbers`` is a callback that returns the numeric columns. It
+    is only called if a column in ``texts`` contains a label such as Total.
     """
     labels: dict[int, str] = {}
     for column in texts:

@@ -82,7 +82,7 @@ class TypedRows:
 
     @property
     def columns(self) -> Collection[str]:
-        """The schema columns that are in the file, are in its partition path, or are optional."""
+        """The declared columns found in the file or its partition path, plus optional columns."""
         others = (*self.file.folders, *(self.format.optional or ()))
         return {*self.names, *(name for name in others if name in self.schema)}
 
@@ -142,7 +142,7 @@ def _check_partition_value(
         equal = 0
     else:
         equal = pc.sum(pc.equal(values, expected)).as_py() or 0
-    what = f"{column.name} is taken from the file, and differs from its folder {column.name}={text}"
+    what = f"column {column.name} in the file overrides the partition folder {column.name}={text}"
     column.remarks.add(what, len(values) - equal)
 
 
@@ -153,11 +153,11 @@ def _constant_column(column: Column, text: str | None, dtype: DType, rows: int) 
 
 @dataclass(frozen=True, slots=True)
 class WholeFiles:
-    """Several files read as one table with all their columns, unified in ``schema``.
+    """Reads multiple files as one table that includes all of their columns.
 
-    ``needed`` has the declared types of some of these columns; others keep their own. The types of
-    text columns are inferred from all rows, so text files are read twice. This keeps memory use
-    independent of the file's size.
+    ``schema`` is the unified schema. ``needed`` maps required columns to their declared types; the
+    remaining columns use their native or inferred types. Text files are read twice, first to infer
+    types from all rows, so that memory use does not depend on file size.
     """
 
     files: Sequence[FileReader]
@@ -234,7 +234,9 @@ def _map_column_names(reader: FileReader, needed: Mapping[str, DType]) -> dict[s
     """
     names = [name for name in reader.top if name]
     for duplicate in duplicate_names(names):
-        raise BadInput(f"{reader.file.name} has two columns {duplicate!r}", "Rename one column.")
+        raise BadInput(
+            f"{reader.file.name} has two columns named {duplicate!r}", "Rename one column."
+        )
     parts = [name for name in needed if name in reader.names and name not in names]
     in_file = match_columns(reader.file.name, needed, [*names, *parts])
     renamed = {header: name for name, header in in_file.items()}
@@ -256,17 +258,18 @@ def _resolve_schema(reader: FileReader, needed: Mapping[str, DType], format: For
 
 
 def _resolve_type(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
-    """Chooses a required column's type, keeping the file's type if features support it.
+    """Chooses a required column's type, preferring the file's type if features support it.
 
-    A join then rejects keys of another type. Only times are converted from numbers and text.
+    Keys are not cast, so that a join can reject mismatched key types. Only timestamp columns are
+    converted from numbers or strings.
     """
     if dtype is None or pa.types.is_null(kind):
         return kind
     try:
-        is_kept = dtype in (from_arrow(kind), "str", "int", "float", "bool")
+        use_file_type = dtype in (from_arrow(kind), "str", "int", "float", "bool")
     except BadInput:
-        is_kept = False
-    return kind if is_kept else to_arrow(dtype)
+        use_file_type = False
+    return kind if use_file_type else to_arrow(dtype)
 
 
 def _infer_text_types(
@@ -287,11 +290,11 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
         for name, header in names.items():
             try:
                 kind = pa.array(piece.columns[header]).type
-                both = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
-                types[name] = pa.unify_schemas(both, promote_options="permissive").field(0).type
+                schemas = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
+                types[name] = pa.unify_schemas(schemas, promote_options="permissive").field(0).type
             except OverflowError:
                 raise BadInput(
-                    f"{reader.file.name}, column {name!r} has integers beyond 64 bits",
+                    f"{reader.file.name}, column {name!r} contains integers that exceed 64 bits",
                     "Store them as strings, or remove the column.",
                 ) from None
             except (pa.ArrowInvalid, pa.ArrowTypeError) as error:

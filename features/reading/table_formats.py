@@ -1,6 +1,6 @@
 """Rejects Parquet files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
 
-These formats leave old files in place, and only their metadata says which files are current.
+These formats leave old files in place, and only their metadata records which files are current.
 """
 
 from __future__ import annotations
@@ -29,27 +29,30 @@ def check_files_are_current(
 ) -> None:
     """Raises BadInput if any file may be a stale part of a Delta, Iceberg or Hudi table.
 
-    ``scheme``, such as ``s3://``, turns a path on the storage into an address.
+    ``scheme`` is the URL prefix for paths in ``storage``, such as ``s3://``.
     """
     for root in sorted(set(folders)):
         delta, iceberg, hudi = (_list_file_names(storage, root / name) for name in METADATA_FOLDERS)
         if not (delta or iceberg or hudi):
             continue
-        inside, address = [file for file in files if file.is_relative_to(root)], f"{scheme}{root}"
-        if delta and _has_old_delta_files(storage, root, delta, inside):
+        table_files, address = (
+            [file for file in files if file.is_relative_to(root)],
+            f"{scheme}{root}",
+        )
+        if delta and _has_old_delta_files(storage, root, delta, table_files):
             raise _stale_files_error(address, "a Delta", f"Delta({address!r})")
         if newest := _newest_iceberg_metadata(iceberg):
             metadata = f"{address}/metadata/{newest}"
-            names = {file.name for file in inside if file.is_relative_to(root / "data")}
+            names = {file.name for file in table_files if file.is_relative_to(root / "data")}
             if names and not names <= _current_iceberg_files(metadata):
                 raise _stale_files_error(address, "an Iceberg", f"Iceberg({metadata!r})")
-        if "hoodie.properties" in hudi and inside:
+        if "hoodie.properties" in hudi and table_files:
             raise _stale_files_error(address, "a Hudi", None)
 
 
 def _stale_files_error(address: str, kind: str, reader: str | None) -> BadInput:
     return BadInput(
-        f"{address} is {kind} table, whose files may still have overwritten or deleted rows",
+        f"{address} is {kind} table, so its data files may contain overwritten or deleted rows",
         f"Read it in place with Source(at={reader}), or export it as Parquet."
         if reader
         else "Export its current rows as Parquet, and read those files.",

@@ -31,11 +31,10 @@ _ZONE_HINT = (
     "Set the time zone with --times UTC or --times Europe/Berlin, or with times= in the source."
 )
 _ORDER_HINT = "Specify the date order with --dates day-first or --dates month-first."
-_CALENDAR_HINT = "Leave unknown times empty. For Unix timestamps, set the unit with --times."
+_CALENDAR_HINT = "Leave unknown values empty. For Unix timestamps, set the unit with --times."
 _SHORT_YEAR_HINT = "Specify the date order with --dates day-first, month-first or year-first."
 _UNIT_HINT = (
-    "Set the unit with --times s, ms, us or ns. For a spreadsheet's day numbers, use --dates "
-    "serial."
+    "Set the unit with --times s, ms, us or ns. For spreadsheet serial dates, use --dates serial."
 )
 
 _CLOCK = r"(?P<hour>\d{1,2}):(?P<minute>\d{2})(?::(?P<second>\d{2})(?:[.,](?P<part>\d+))?)?"
@@ -69,44 +68,50 @@ def times_from_text(column: Column, texts: pa.Array) -> pa.Array:
     check_utc_offsets(column, texts)
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
-    plain = clean_strings(texts)
-    if pc.all(pc.match_substring_regex(plain, r"^-?\d{1,18}$")).as_py():
-        return times_from_numbers(column, pc.cast(plain, pa.int64()))
-    numbers = pc.replace_substring(plain, ",", ".") if column.decimal == "," else plain
+    normalized = clean_strings(texts)
+    if pc.all(pc.match_substring_regex(normalized, r"^-?\d{1,18}$")).as_py():
+        return times_from_numbers(column, pc.cast(normalized, pa.int64()))
+    numbers = pc.replace_substring(normalized, ",", ".") if column.decimal == "," else normalized
     if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
         return times_from_numbers(column, pc.cast(numbers, pa.float64()))
-    return _parse_by_parts(column, texts, pc.replace_substring_regex(plain, *_ISO_BASIC))
+    return _parse_by_parts(column, texts, pc.replace_substring_regex(normalized, *_ISO_BASIC))
 
 
 def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts Unix timestamps. The unit comes from the format or is inferred from magnitude."""
-    present = numbers.drop_null().to_numpy(zero_copy_only=False)
-    if column.format.dates == SERIAL and len(present) and np.median(present) < _LAST_SERIAL:
+    non_null = numbers.drop_null().to_numpy(zero_copy_only=False)
+    if column.format.dates == SERIAL and len(non_null) and np.median(non_null) < _LAST_SERIAL:
         return _from_serials(column, numbers)
     if not column.format.unit and (local := parse_compact_times(column, numbers)) is not None:
         return times_from_local(column, local)
-    unit = column.format.unit or _infer_unit(present)
+    unit = column.format.unit or _infer_unit(non_null)
     if unit is None and (compact := _parse_compact(numbers)) is not None:
         if column.format.zone is None:
-            bad = pc.index(compact.is_valid(), True).as_py()
-            raise column.unclear(bad, f"{numbers[bad].as_py()} has no time zone", _ZONE_HINT)
+            bad_row = pc.index(compact.is_valid(), True).as_py()
+            raise column.unclear(
+                bad_row, f"{numbers[bad_row].as_py()} has no time zone", _ZONE_HINT
+            )
         return times_from_local(column, compact)
-    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(present):
+    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(non_null):
         return _from_digits(column, numbers, column.format.dates)
     if unit is None:
-        first_unit = _infer_unit(present[:1])
+        first_unit = _infer_unit(non_null[:1])
         other = next(
-            n for n in present if first_unit is None or _infer_unit(np.array([n])) != first_unit
+            n for n in non_null if first_unit is None or _infer_unit(np.array([n])) != first_unit
         )
-        bad = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
-        number = numbers[bad].as_py()
-        raise column.unclear(bad, f"{number} is not time, or its unit is unclear", _UNIT_HINT)
+        bad_row = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
+        number = numbers[bad_row].as_py()
+        raise column.unclear(
+            bad_row, f"{number} is not a valid timestamp, or its unit is ambiguous", _UNIT_HINT
+        )
     factor = 10**6 // UNITS[unit]
     limit = float(_MAX_MICROS // (factor or 1))
     is_long = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
-    if (bad := pc.index(is_long, True).as_py()) >= 0:
+    if (bad_row := pc.index(is_long, True).as_py()) >= 0:
         hint = "Set a different unit with --times."
-        raise column.bad_value(bad, numbers[bad].as_py(), f"is not time in {unit}", hint)
+        raise column.bad_value(
+            bad_row, numbers[bad_row].as_py(), f"is not a valid timestamp in unit {unit}", hint
+        )
     filled = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
     if filled.dtype.kind == "f":
         micros = np.round(filled * (factor or 1e-3)).astype(np.int64)
@@ -114,7 +119,7 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         micros = filled * factor if factor else np.floor_divide(filled, 1_000)
     # Any time until 2103 falls into these weeks if its unit is a thousand times too small.
     is_early = (filled > 0) & (micros < _LATEST * 1_000)
-    what = f"column {column.name!r} may not be in {unit}: it has times in early 1970"
+    what = f"column {column.name!r} may not use the unit {unit}: timestamps fall in early 1970"
     column.remarks.add(what, int(is_early.sum()))
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
 
@@ -125,14 +130,14 @@ def _are_short(numbers: npt.NDArray[Any]) -> bool:
 
 
 def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
-    """Converts dates without separators, such as 950324."""
+    """Converts compact numeric dates, such as 950324, to timestamps."""
     distinct = numbers.cast(pa.int64()).dictionary_encode()
     dates = [date_of_digits(number, order) for number in distinct.dictionary.to_pylist()]
     texts = pa.array(dates, pa.string()).take(distinct.indices)
     if (local := strict_cast(texts, LOCAL)) is None:
-        bad = column.find_first_invalid(texts, lambda some: pc.cast(some, LOCAL))
+        bad_row = column.find_first_invalid(texts, lambda subset: pc.cast(subset, LOCAL))
         hint = f"Check --dates {order}, or format dates as 2025-01-31."
-        raise column.bad_value(bad, numbers[bad].as_py(), "is not a date", hint)
+        raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not a date", hint)
     if order != MONTHS:
         what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
         column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
@@ -141,29 +146,31 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
 
 def _from_serials(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts spreadsheet serial dates to timestamps, rounded to the nearest second."""
-    fits = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
-    if (bad := pc.index(fits, False).as_py()) >= 0:
-        why = "is not a valid spreadsheet serial date"
-        raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave unknown dates empty.")
+    in_range = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
+    if (bad_row := pc.index(in_range, False).as_py()) >= 0:
+        reason = "is not a valid spreadsheet serial date"
+        raise column.bad_value(
+            bad_row, numbers[bad_row].as_py(), reason, "Leave unknown dates empty."
+        )
     days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
     seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
     return times_from_local(column, seconds.cast(pa.timestamp("s")))
 
 
 def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
-    """Clamps times to the years 1 to 9999. Raises BadColumn if one is a day or more outside.
+    """Clamps timestamps to the years 1 to 9999.
 
-    The ends of this range are common sentinels for "forever" and "never". Converting them from
-    local time can push them a few hours out of range.
+    The bounds are common sentinels for "never" and "forever", and time zone conversion can push
+    them a few hours out of range. Raises BadColumn if a value is out of range by a day or more.
     """
     if not is_outside_calendar(times):
         return times
     numbers, day = times.cast(pa.int64()), 86_400_000_000
-    fits = pc.and_(pc.greater(numbers, _FIRST - day), pc.less(numbers, _LAST + day))
-    if (bad := pc.index(fits, False).as_py()) >= 0:
-        raise column.row_error(bad, "the time is not in the years 1 to 9999", _CALENDAR_HINT)
+    in_range = pc.and_(pc.greater(numbers, _FIRST - day), pc.less(numbers, _LAST + day))
+    if (bad_row := pc.index(in_range, False).as_py()) >= 0:
+        raise column.row_error(bad_row, "timestamp out of range (years 1 to 9999)", _CALENDAR_HINT)
     is_clamped = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
-    what = "times beyond the years 1 to 9999; the nearest valid time was used"
+    what = "timestamps outside the years 1 to 9999; the nearest valid timestamp was used"
     column.remarks.add(f"column {column.name!r} has {what}", pc.sum(is_clamped).as_py())
     nearest = pc.if_else(pc.less(numbers, _FIRST), _FIRST, numbers)
     return pc.if_else(pc.greater(numbers, _LAST), _LAST, nearest).cast(UTC)
@@ -177,7 +184,7 @@ def is_outside_calendar(times: pa.Array) -> bool:
 
 def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
     """Converts dates to midnight in the format's time zone."""
-    return times_from_local(column, dates.cast(pa.timestamp("s")), "days without a time zone")
+    return times_from_local(column, dates.cast(pa.timestamp("s")), "dates without a time zone")
 
 
 def times_from_local(
@@ -240,28 +247,28 @@ def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
     return None
 
 
-def _parse_by_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
-    """Parses the normalized strings in ``plain``. The original ``texts`` are used in errors."""
-    parts = _extract_parts(plain, column.format.dates)
-    if parts["year"].null_count > plain.null_count:
-        plain = _normalize_dates(column, plain, parts["year"].is_null())
-        parts = _extract_parts(plain, column.format.dates)
-    local, zones = _build_local_times(column, texts, plain, parts), parts["zone"]
+def _parse_by_parts(column: Column, texts: pa.Array, normalized: pa.Array) -> pa.Array:
+    """Parses ``normalized`` timestamp strings. Errors quote the original ``texts``."""
+    parts = _extract_parts(normalized, column.format.dates)
+    if parts["year"].null_count > normalized.null_count:
+        normalized = _normalize_dates(column, normalized, parts["year"].is_null())
+        parts = _extract_parts(normalized, column.format.dates)
+    local, zones = _build_local_times(column, texts, normalized, parts), parts["zone"]
     aware = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
     naive = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
     if naive.null_count == len(naive):
         return aware
     if column.format.zone is None:
-        bad = pc.index(naive.is_valid(), True).as_py()
-        raise column.unclear(bad, f"{texts[bad].as_py()!r} has no time zone", _ZONE_HINT)
+        bad_row = pc.index(naive.is_valid(), True).as_py()
+        raise column.unclear(bad_row, f"{texts[bad_row].as_py()!r} has no time zone", _ZONE_HINT)
     return pc.coalesce(times_from_local(column, naive), aware)
 
 
-def _normalize_dates(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
+def _normalize_dates(column: Column, texts: pa.Array, is_unparsed: pa.Array) -> pa.Array:
     """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
     spellings: dict[str, str | None] = {}
     short_years = 0
-    counts = texts.filter(is_unread).drop_null().value_counts()
+    counts = texts.filter(is_unparsed).drop_null().value_counts()
     for text, count in zip(*(part.to_pylist() for part in counts.flatten()), strict=True):
         spellings[text], is_short = normalize_date(text, column.format.dates)
         short_years += count * is_short
@@ -282,8 +289,10 @@ def _extract_parts(texts: pa.Array, dates: str | None) -> Parts:
     return {n: pc.coalesce(part, pc.struct_field(year_last, n)) for n, part in by_name.items()}
 
 
-def _build_local_times(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa.Array:
-    """Builds local times from their parts."""
+def _build_local_times(
+    column: Column, texts: pa.Array, normalized: pa.Array, parts: Parts
+) -> pa.Array:
+    """Builds naive timestamps from extracted date and time fields."""
 
     def join_padded(separator: str, *texts: pa.Array) -> pa.Array:
         return pc.binary_join_element_wise(*(pc.utf8_lpad(t, 2, "0") for t in texts), separator)
@@ -292,18 +301,18 @@ def _build_local_times(column: Column, texts: pa.Array, plain: pa.Array, parts: 
     day = join_padded("-", parts["year"], parts["month"], parts["day"])
     clock = join_padded(":", _to_24_hour(parts), parts["minute"], parts["second"])
     iso_strings = join_padded("T", day, join_padded(".", clock, micros))
-    bad = pc.index(pc.and_(iso_strings.is_null(), plain.is_valid()), True).as_py()
-    if bad < 0:
+    bad_row = pc.index(pc.and_(iso_strings.is_null(), normalized.is_valid()), True).as_py()
+    if bad_row < 0:
         try:
             return pc.cast(iso_strings, LOCAL)
         except pa.ArrowInvalid:
-            bad = column.find_first_invalid(iso_strings, lambda some: pc.cast(some, LOCAL))
-    text = texts[bad].as_py()
-    if column.format.dates is None and (match := _YEAR_LAST.fullmatch(plain[bad].as_py())):
+            bad_row = column.find_first_invalid(iso_strings, lambda subset: pc.cast(subset, LOCAL))
+    text = texts[bad_row].as_py()
+    if column.format.dates is None and (match := _YEAR_LAST.fullmatch(normalized[bad_row].as_py())):
         if len(match["year"]) == 2:
-            raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_YEAR_HINT)
-        raise column.unclear(bad, f"{text!r} can be read in two ways", _ORDER_HINT)
-    raise column.bad_value(bad, text, "is not time", HINTS["time"])
+            raise column.unclear(bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT)
+        raise column.unclear(bad_row, f"{text!r} is an ambiguous date", _ORDER_HINT)
+    raise column.bad_value(bad_row, text, "is not a valid timestamp", HINTS["time"])
 
 
 def _to_24_hour(parts: Parts) -> pa.Array:
@@ -319,7 +328,7 @@ def _to_24_hour(parts: Parts) -> pa.Array:
 
 
 def _subtract_offsets(local: pa.Array, zones: pa.Array) -> pa.Array:
-    """Subtracts the UTC offset from local times; null without a time zone."""
+    """Converts local timestamps to UTC using each row's offset. Rows without one become null."""
     names = zones.dictionary_encode()
     offsets = pa.array(
         [_parse_offset(zone.as_py()) for zone in names.dictionary], pa.duration("us")

@@ -62,7 +62,10 @@ def _to_array(values: Any) -> pa.Array:
 
 
 def _find_total_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
-    """Returns the grand total row, which has the most missing keys, then its subtotal rows."""
+    """Returns the index of the grand total row, followed by any subtotal rows.
+
+    The grand total is the row with the most missing keys.
+    """
     gaps = [gap for gap in map(_missing_key_mask, columns) if gap.any()]
     if not gaps:
         return []

@@ -1,4 +1,4 @@
-"""Finds text that parses as a time with a UTC offset but may be a range, such as 17:00-18:00."""
+"""Detects time ranges, such as 17:00-18:00, that would be misread as having a UTC offset."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ _INVALID_OFFSET = r"-(?:1[3-9]|[2-9]\d)(?::?\d\d)?|-12:?(?:0[1-9]|[1-5]\d)|[-+]\
 _IMPOSSIBLE = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_INVALID_OFFSET})"
 _RANGE = r" (?P<start>\d{1,2}:\d\d) ?-(?P<end>\d\d:\d\d)"
 _DATE_AND_NUMBER = rf"{_DATE} ?-\d\d(?::?\d\d)?"
-_HINT = "If it is a range, keep only its start or its end, as in 2025-07-01 17:00."
+_HINT = "If the value is a time range, use only its start or end, as in 2025-07-01 17:00."
 
 
 def check_utc_offsets(column: Column, texts: pa.Array) -> None:
     """Raises BadColumn for an impossible UTC offset, and warns about suspicious offsets."""
     if not _ends_with(texts, f"{_IMPOSSIBLE}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
         return
-    if (bad := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:
-        why = "has an invalid UTC offset"
-        raise column.bad_value(bad, texts[bad].as_py(), why, _HINT)
+    if (bad_row := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:
+        reason = "has an invalid UTC offset"
+        raise column.bad_value(bad_row, texts[bad_row].as_py(), reason, _HINT)
     start, end = pc.extract_regex(texts, rf"{_RANGE}\s*$").drop_null().flatten()
-    rising = pc.less(pc.utf8_lpad(start, 5, "0"), end).true_count
+    range_count = pc.less(pc.utf8_lpad(start, 5, "0"), end).true_count
     # With a real offset, most times of day are later than the offset is long.
-    if rising > len(start) / 2:
+    if range_count > len(start) / 2:
         column.remarks.add(
             f"column {column.name!r} has times that look like ranges (09:00-10:00). "
             "The second part was read as a UTC offset",
-            rising,
+            range_count,
         )
     column.remarks.add(
         f"column {column.name!r} has dates followed by a number (2025-07-01-05). "

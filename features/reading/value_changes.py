@@ -15,14 +15,17 @@ _ABRUPT_FACTOR = 3
 
 
 class ValueChange(NamedTuple):
-    """The fraction of rows that a change affects, and a phrase that describes the change."""
+    """A distribution shift: the fraction of rows affected and a human-readable description."""
 
     size: float
     text: str
 
 
 def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueChange | None:
-    """Describes the change between two samples, if it far exceeds the drift within each."""
+    """Detects a distribution shift between two samples.
+
+    Returns None unless the shift is much larger than the drift within each sample.
+    """
     if min(len(before), len(after)) < _MIN_ROWS:
         return None
     before, after = before[-_MAX_ROWS:], after[:_MAX_ROWS]

@@ -80,8 +80,8 @@ class SheetRows(TextTableReader):
             if cell.error is None:
                 raise BadInput(
                     f"{self.file.name}, cell {cell.name}: the formula has never been calculated",
-                    "Open the file in a spreadsheet program, recalculate it and save it; or write "
-                    "values instead of formulas.",
+                    "Open the file in a spreadsheet program, then recalculate and save it. "
+                    "Alternatively, export values instead of formulas.",
                 )
         if not cells:
             return []
@@ -99,8 +99,8 @@ class SheetRows(TextTableReader):
         }
         for column in sorted(merged):
             yield (
-                f"{self.file.name}: {self.names[column]} has merged cells, whose value is only in "
-                "their first row; it is null in the others. Unmerge them and fill in each row"
+                f"{self.file.name}: column {self.names[column]} has merged cells, so all but their "
+                "first row are read as null. Unmerge the cells and fill in each row"
             )
 
 
@@ -115,9 +115,9 @@ def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
             raise BadInput(f"{file.name} has no sheet {sheet_name!r}", hint)
         non_empty = [name for name in names if book.get_sheet_by_name(name).height]
     if len(non_empty) != 1:
-        listed = ", ".join(non_empty) or "none"
+        sheet_list = ", ".join(non_empty) or "none"
         raise BadInput(
-            f"{file.name} has {len(non_empty)} sheets with rows: {listed}",
+            f"{file.name} has {len(non_empty)} non-empty sheets: {sheet_list}",
             f"Choose one with --sheet {non_empty[0]!r}." if non_empty else "",
         )
     return non_empty[0]
@@ -142,7 +142,7 @@ def _open_workbook(file: DataFile) -> Iterator[CalamineWorkbook]:
             yield book
     except CalamineError as error:
         raise BadInput(
-            f"{file.name} is not a workbook: {error}", "Re-export it as .xlsx."
+            f"{file.name} is not a valid workbook: {error}", "Re-export it as .xlsx."
         ) from None
 
 

@@ -15,7 +15,10 @@ _MIN_FRACTION = 0.9
 
 
 def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]:
-    """Yields a warning if only the ambiguous dates were converted to date cells."""
+    """Yields a warning if a spreadsheet appears to have swapped days and months.
+
+    The symptom is that ambiguous dates are stored as date cells while the rest remain text.
+    """
     is_text = pc.match_substring_regex(texts, _TEXT)
     if not is_text.true_count:
         return
@@ -29,9 +32,9 @@ def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]
     ):
         yield (
             f"{file}: day and month of {name} may be swapped in {len(ambiguous):,} of its rows. "
-            f"Days up to 12 are date cells, but later ones, such as "
-            f"{texts.filter(is_text)[0].as_py()!r}, are text, as when a spreadsheet expects the "
-            "other order. Use the original export, or import it again with the right order"
+            f"Dates with a day above 12, such as {texts.filter(is_text)[0].as_py()!r}, are stored "
+            "as text, which suggests that the spreadsheet assumed the wrong date order. Use the "
+            "original export, or reimport it with the correct date order"
         )
 
 

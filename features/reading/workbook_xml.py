@@ -1,4 +1,7 @@
-"""Reads number formats, errors and uncalculated formulas, which calamine omits, from Excel XML."""
+"""Reads cell details that calamine does not expose directly from an Excel file's XML.
+
+These are number formats, error values and uncalculated formulas.
+"""
 
 from __future__ import annotations
 

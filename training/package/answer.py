@@ -72,7 +72,7 @@ class Answer:
             return
         hint = (
             "If these are log-odds, add a sigmoid to the model, or train it with a logistic "
-            "objective such as binary:logistic. Or declare what it returns: answer='value'."
+            "objective such as binary:logistic. To serve raw scores, set answer='value'."
         )
         if self.kind == "classes":
             hint = (
@@ -83,7 +83,7 @@ class Answer:
         raise DamagedData(f"the model returned {invalid:.4g}, which is not a probability", hint)
 
     def validation_error(self, scores: Floats) -> str:
-        """Returns the reason that scores are not valid probabilities, or "" if they are valid."""
+        """Returns an error message if the scores are invalid probabilities, or "" otherwise."""
         invalid = self._first_invalid(scores)
         if invalid is not None:
             return f"predict returned {invalid:.4g}, not a probability"
@@ -212,7 +212,7 @@ PROBABILITY = Answer()
 
 
 def columns_of(predictions: Sequence[Any], classes: Sequence[str | None]) -> dict[str, pa.Array]:
-    """Builds the same columns as ``Answer.columns`` from JSON predictions and their classes."""
+    """Builds the prediction and predicted-class Arrow columns from JSON predictions."""
     dtype = pa.list_(pa.float64()) if isinstance(predictions[0], list) else pa.float64()
     if isinstance(predictions[0], dict):
         dtype = pa.map_(pa.string(), pa.float64())

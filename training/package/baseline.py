@@ -39,13 +39,17 @@ Limits = tuple[float, float]
 
 @dataclass(frozen=True, slots=True)
 class Bins:
-    """A histogram whose first and last bins are open-ended. Null and NaN count as ``missing``.
+    """A histogram whose first and last bins are open-ended.
 
-    Values outside ``(limits[0], limits[1]]`` were not seen in training: out-of-range numbers or,
-    with ``has_texts``, unknown categories. If ``codes`` lists the few integers seen in training,
-    any other value is unseen too. ``outside`` estimates how many of the counted values would be
-    unseen if they were new data, and ``commonest`` is the count of the most frequent unknown
-    category. Packages from earlier releases have no limits and count unknown categories as missing.
+    Packages from earlier releases have no limits and count unknown categories as missing.
+
+    Attributes:
+        missing: The number of null and NaN values.
+        limits: The training range ``(low, high]``. Values outside this range count as unseen.
+        has_texts: Whether values are category codes, so that unseen values are unknown categories.
+        codes: The distinct integers seen in training, if there are few. Other values are unseen.
+        outside: The expected number of unseen values in a new sample of the same size.
+        commonest: The count of the most frequent unknown category.
     """
 
     edges: tuple[float, ...]
@@ -108,14 +112,14 @@ def _parse_bins(data: Mapping[str, Any]) -> Bins:
 def bins_of(values: npt.ArrayLike) -> Bins:
     """Builds a numeric histogram with range limits and at most ten non-empty bins."""
     array = np.asarray(values, dtype=np.float64)
-    present = array[~np.isnan(array)]
-    inliers = _drop_outliers(np.sort(present[np.isfinite(present)]))
+    non_null = array[~np.isnan(array)]
+    inliers = _drop_outliers(np.sort(non_null[np.isfinite(non_null)]))
     edges = _compute_edges(inliers) if inliers.size else np.empty(0)
-    counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
-    bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(present))
+    counts = np.bincount(np.searchsorted(edges, non_null), minlength=len(edges) + 1)
+    bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(non_null))
     if not inliers.size:
         return bins
-    return replace(bins, limits=_compute_limits(inliers), outside=len(present) - len(inliers))
+    return replace(bins, limits=_compute_limits(inliers), outside=len(non_null) - len(inliers))
 
 
 def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
@@ -125,9 +129,9 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     many to expect in later rows. With ``is_float``, new values can also fall between adjacent
     integers.
     """
-    present = values[~np.isnan(values)]
-    codes, first_indexes, counts = np.unique(present, return_index=True, return_counts=True)
-    is_low_cardinality = len(codes) <= min(_MAX_CODES, len(present) / _ROWS_PER_CODE)
+    non_null = values[~np.isnan(values)]
+    codes, first_indexes, counts = np.unique(non_null, return_index=True, return_counts=True)
+    is_low_cardinality = len(codes) <= min(_MAX_CODES, len(non_null) / _ROWS_PER_CODE)
     if (
         bins.limits is None
         or not is_low_cardinality
@@ -139,11 +143,11 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
     if is_dense and not (is_float and len(codes) > 1):
         return bins  # the limits already exclude every other integer
-    cutoff = len(present) * 3 // 4
-    new_fraction = counts[first_indexes >= cutoff].sum() / (len(present) - cutoff)
+    cutoff = len(non_null) * 3 // 4
+    new_fraction = counts[first_indexes >= cutoff].sum() / (len(non_null) - cutoff)
     if new_fraction > _MAX_NEW_CODE_RATE:
         return bins
-    expected = max(round(new_fraction * len(present)), int(counts[counts <= 2].sum()))
+    expected = max(round(new_fraction * len(non_null)), int(counts[counts <= 2].sum()))
     return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
 
 
@@ -201,30 +205,37 @@ def text_bins(
     texts: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
 ) -> Bins:
     """Builds a histogram of strings. Unknown strings count as out of range, not as missing."""
-    known, codes = _known_categories(categories), text_codes(texts, categories)
-    bins = category_bins(np.minimum(codes, len(known)))
+    known_categories, codes = _known_categories(categories), text_codes(texts, categories)
+    bins = category_bins(np.minimum(codes, len(known_categories)))
     if edges is not None:
         counts = np.bincount(np.searchsorted(edges, codes[~np.isnan(codes)]), None, len(edges) + 1)
         bins = replace(bins, edges=edges, counts=tuple(counts.tolist()))
     frequencies = pc.value_counts(texts.drop_null())
     rows = np.asarray(frequencies.field("counts"))
-    is_known = np.asarray(pc.is_in(frequencies.field("values"), pa.array(known, texts.type)))
+    is_known = np.asarray(
+        pc.is_in(frequencies.field("values"), pa.array(known_categories, texts.type))
+    )
     # Leave-one-out, as in the Good-Turing estimate: without one of its rows, a text that barely
     # made it into the categories would be unknown. New rows have that many more unknown texts.
     cutoff = min(rows[~is_known].max(initial=1), rows[is_known].min(initial=len(texts)))
-    outside = int(rows[~is_known | (rows <= cutoff + 1)].sum())
-    limits, commonest = (-0.5, len(known) - 0.5), int(rows[~is_known].max(initial=0))
-    return replace(bins, limits=limits, outside=outside, has_texts=True, commonest=commonest)
+    unseen_count = int(rows[~is_known | (rows <= cutoff + 1)].sum())
+    limits, max_unknown_count = (
+        (-0.5, len(known_categories) - 0.5),
+        int(rows[~is_known].max(initial=0)),
+    )
+    return replace(
+        bins, limits=limits, outside=unseen_count, has_texts=True, commonest=max_unknown_count
+    )
 
 
 def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
     """Returns each string's category index; unknown strings get distinct, higher indexes."""
-    known, distinct = (
+    known_categories, distinct = (
         pa.array(_known_categories(categories), texts.type),
         pc.unique(texts).drop_null(),
     )
-    unknown = distinct.filter(pc.invert(pc.is_in(distinct, known)))
-    return as_floats(pc.index_in(texts, pa.concat_arrays([known, unknown])))
+    unknown = distinct.filter(pc.invert(pc.is_in(distinct, known_categories)))
+    return as_floats(pc.index_in(texts, pa.concat_arrays([known_categories, unknown])))
 
 
 def _known_categories(categories: tuple[str, ...]) -> tuple[str, ...]:
@@ -246,9 +257,9 @@ def category_bins(codes: Floats) -> Bins:
     More frequent categories have lower codes. Bins for rare categories would only raise the drift
     threshold, which grows with the number of bins.
     """
-    present = codes[~np.isnan(codes)]
-    rows = np.bincount(present.astype(np.int64))
-    frequent = (rows >= max(_MIN_BIN_FRACTION * present.size, _MIN_BIN_SIZE)).sum()
+    non_null = codes[~np.isnan(codes)]
+    rows = np.bincount(non_null.astype(np.int64))
+    frequent = (rows >= max(_MIN_BIN_FRACTION * non_null.size, _MIN_BIN_SIZE)).sum()
     edges = np.arange(min(frequent, len(rows) - 1), dtype=np.float64)
-    counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
-    return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(present))
+    counts = np.bincount(np.searchsorted(edges, non_null), minlength=len(edges) + 1)
+    return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(non_null))

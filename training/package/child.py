@@ -31,7 +31,7 @@ _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
 
 class StepTimedOut(DamagedData):
-    """A child process exceeded the timeout that it set for a single step."""
+    """Raised when a single step in a child process exceeds its timeout."""
 
 
 def ask_child(
@@ -54,29 +54,31 @@ def ask_child(
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise Unfinished(f"it did not finish within {timeout:.0f} s", BUSY_HINT) from None
+        raise Unfinished(
+            f"the subprocess did not finish within {timeout:.0f} s", BUSY_HINT
+        ) from None
     if child.returncode == -signal.SIGALRM:
-        raise StepTimedOut("it exceeded its time limit")
+        raise StepTimedOut("the subprocess exceeded its time limit")
     if child.returncode == -signal.SIGKILL:
-        raise Unfinished("its process was killed (signal 9)", BUSY_HINT)
+        raise Unfinished("the subprocess was killed (signal 9)", BUSY_HINT)
     if child.returncode < 0:
-        raise DamagedData(f"it crashed its process (signal {-child.returncode})")
+        raise DamagedData(f"the subprocess crashed (signal {-child.returncode})")
     if child.returncode == _FAILURE_STATUS:
         failure = ChildFailure.decode(child.stdout)
         if failure.is_transient:
             raise Unfinished(failure.what, BUSY_HINT)
         raise DamagedData(failure.what, failure.hint)
     if child.returncode:
-        raise DamagedData(f"its process exited with status {child.returncode}")
+        raise DamagedData(f"the subprocess exited with status {child.returncode}")
     return child.stdout
 
 
-def with_retries(work: Callable[[], T]) -> T:
-    """Calls ``work`` and retries on Unfinished, for at most ``ATTEMPTS`` attempts."""
+def with_retries(operation: Callable[[], T]) -> T:
+    """Calls ``operation`` and retries on Unfinished, for at most ``ATTEMPTS`` attempts."""
     for _ in range(ATTEMPTS - 1):
         with suppress(Unfinished):
-            return work()
-    return work()
+            return operation()
+    return operation()
 
 
 def answer_parent() -> None:

@@ -1,4 +1,4 @@
-"""Matches the classes of an imported model with those of its family, by name."""
+"""Matches an imported model's class labels to the model family's classes by name."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TRUE_WORDS, _FALSE_WORDS = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ClassOptions:
-    """Extra information for matching a model's classes to its family's.
+    """Options that control how an imported model's classes map to the model family's classes.
 
     ``label`` is the family's label. ``positive`` and ``classes`` come from ``--positive-class`` and
     ``--classes``. ``signed`` holds the class indexes from the MLflow output signature, which are
@@ -52,7 +52,7 @@ class ClassMatch:
 def match_classes(
     classes: Sequence[object], answer: Answer, options: ClassOptions
 ) -> ClassMatch | None:
-    """Matches a model's classes to its family's.
+    """Maps an imported model's classes to the classes that the model family predicts.
 
     ``classes`` is in score order, or empty if the model does not name them. Returns None if the
     family is not a classifier. Raises BadInput if the names are ambiguous.
@@ -63,7 +63,7 @@ def match_classes(
     ):
         if value and answer.kind != kind:
             raise BadInput(
-                f"{option} is for families with answer={kind!r}, but this one has {answer.kind!r}",
+                f"{option} requires answer={kind!r}, but this model family uses {answer.kind!r}",
                 f"Remove {option}.",
             )
     if answer.kind == "probability":
@@ -91,14 +91,13 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
         means + means.T > diagonal[:, None] + diagonal
     ).any():  # swapping two classes would fit better
         raise BadInput(
-            "the model's classes are unnamed, and its scores do not fit the order "
+            "the model's classes are unnamed, and its scores are inconsistent with the order "
             f"{join_names(answer.names)}",
             _classes_hint(answer.names),
         )
     return (
-        f"the model numbers its classes; they were read as {join_names(answer.names)}, "
-        "which fits the "
-        "labels. If that is wrong, import it again with --classes"
+        f"the model's numeric classes were mapped to {join_names(answer.names)}, which is "
+        "consistent with the labels. To change the mapping, reimport the model with --classes"
     )
 
 
@@ -111,11 +110,11 @@ def is_reversed(scores: Floats, labels: Floats) -> bool:
 def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
     if not is_reversed(scores, labels):
         return ""
-    message = "the model's scores are lower for positive rows than for negative ones"
+    message = "the model's scores are lower for positive rows than for negative rows"
     if match.is_assumed:
         raise BadInput(
-            f"{message}, so its class 1 may be the negative one",
-            "Specify the class whose probability the family returns: --positive-class 0, or 1.",
+            f"{message}, so class 1 may be the negative class",
+            "Specify the positive class with --positive-class 0 or --positive-class 1.",
         )
     return f"{message}; if its classes are swapped, import it with --positive-class"
 
@@ -146,10 +145,9 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
     if len(classes) == 2 and len(true_indexes) == len(false_indexes) == 1:
         return ClassMatch((true_indexes[0],))
     raise BadInput(
-        f"the model has the classes {join_names(names)}, and the family's label does not say which "
-        "one is positive",
-        "Specify the class whose probability the family returns, e.g. --positive-class "
-        f"{shlex.quote(names[0])}",
+        "cannot infer the positive class from the family's label: the model's classes are "
+        f"{join_names(names)}",
+        f"Specify the positive class, e.g. --positive-class {shlex.quote(names[0])}",
     )
 
 
@@ -173,15 +171,14 @@ def _match_all(
     names = [str(each) for each in classes]
     if len(names) != len(family):
         raise BadInput(
-            f"the model has the {len(names)} classes {join_names(names)}, but the "
-            "family's training "
-            f"rows have the {len(family)} classes {join_names(family)}",
+            f"the model has {len(names)} classes ({join_names(names)}), but the family's "
+            f"training data has {len(family)} classes ({join_names(family)})",
             "Change the label, where= or the split in model.py so that both have the same classes.",
         )
     if options.classes:
         if sorted(options.classes) != sorted(family):
             raise BadInput(
-                f"--classes must name each of the family's classes once: {join_names(family)}",
+                f"--classes must list each of the family's classes once: {join_names(family)}",
                 _classes_hint(family),
             )
         return ClassMatch(tuple(map(options.classes.index, family)), is_chosen=True)
@@ -191,7 +188,7 @@ def _match_all(
     if [class_key(name) for name in names] == [str(code) for code in range(len(names))]:
         return ClassMatch(options.signed or tuple(range(len(names))), is_assumed=not options.signed)
     raise BadInput(
-        f"the model has the classes {join_names(names)}, but the family's training rows have "
+        f"the model's classes are {join_names(names)}, but the family's training data contains "
         f"{join_names(family)}",
         _classes_hint(family),
     )

@@ -1,9 +1,9 @@
-"""Converts a service's outputs to the matrix that a model reads, in training and in serving.
+"""Converts feature service outputs to a model's input matrix, for training and serving.
 
-A column of the model is an expression over the service's output columns, stored as data. It fills
-one column of the matrix, or one for each item of a list. Null and the state ``error`` become NaN,
-bools become 0 or 1, and a string becomes its index among the training categories, or NaN
-if it is not one of them. Numbers beyond the range of float32 are clipped to it.
+Each model column is a serializable expression over the service's outputs. A scalar fills one matrix
+column, and a list fills one column per item. Nulls and ``error`` values become NaN, and booleans
+become 0 or 1. Strings are ordinal-encoded using the training categories, with NaN for unknown
+categories. Numbers are clipped to the float32 range.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def matrix_columns(
     train: pa.Table | None = None,
     max_categories: int = MAX_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
-    """Returns the declared columns or, by default, every output that a model can read.
+    """Returns a model's input columns, defaulting to all service outputs with a supported type.
 
     ``rows`` determines the length of unbounded lists; lists that are always empty are omitted.
     ``train`` determines the categories of string columns. Mostly unique strings, such as names and
@@ -107,7 +107,7 @@ def matrix_columns(
 def token_columns(
     plan: ServicePlan, columns: Mapping[str, Expr] | None, tokenizer: str, length: int
 ) -> tuple[MatrixColumn, ...]:
-    """Returns columns of up to ``length`` tokens, by default one for every string output.
+    """Builds tokenized input columns of up to ``length`` tokens, by default for each string output.
 
     Raises DefinitionError if a declared column is not a string, or if there are no string columns.
     """
@@ -323,7 +323,7 @@ def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service
     if dtype not in (*NUMERIC, TEXT) and not (dtype in LISTS and isinstance(expr, Col)):
         raise DefinitionError(
             f"{subject} has type {dtype}, which a model cannot read",
-            "Convert it to a number: compare it, or use hash_bucket(), length() or cast().",
+            "Convert the value to a number with a comparison, hash_bucket(), length() or cast().",
         )
     return dtype
 
@@ -400,14 +400,14 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
 
 
 def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
-    """Returns a function that maps a string to its code, None to None, and unknowns to NaN."""
+    """Returns an ordinal encoder for strings. None is preserved and unknown strings become NaN."""
     other = codes.get(OTHER, UNKNOWN)
     return lambda text: None if text is None else codes.get(text, other)
 
 
 @lru_cache(maxsize=32)
 def load_tokenizer(data: str, max_length: int) -> Tokenize:
-    """Returns a function that maps a string to at most ``max_length`` token IDs, and None to None.
+    """Loads a tokenizer function that returns up to ``max_length`` token IDs and preserves None.
 
     ``data`` is the content of a ``tokenizer.json`` file. Raises DamagedData if it cannot be loaded.
     """

@@ -28,7 +28,7 @@ _TOO_LARGE_HINTS = {
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Conversion:
-    """A lossless cast of ``source`` to the matrix type ``via``, and then to ``dtype``.
+    """A lossless two-step cast from ``source`` through the matrix type ``via`` to ``dtype``.
 
     ``via`` and ``dtype`` are NumPy type names. Floats may be rounded to a narrower float type.
     Integers may be rounded only if ``allows_rounding`` is set, which is for models that cast them

@@ -10,7 +10,7 @@ from tondo.training.package.file_columns import join_names
 from tondo.training.package.reasons import reason
 
 ENCODER_HINT = (
-    "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an OrdinalEncoder."
+    "Fit the encoder with handle_unknown='ignore', or 'use_encoded_value' for an OrdinalEncoder."
 )
 _HINT = (
     "Look for rows with new, missing or extreme values. Convert them with columns= in model.py, "
@@ -29,9 +29,8 @@ def prediction_failure(model: str, error: Exception) -> TondoError:
 def missing_signature(columns: Iterable[str], error: Exception) -> BadInput:
     """Builds the error for a failed prediction by an MLflow model with no signature."""
     return BadInput(
-        "the model has no signature, so it was called with the family's numeric columns "
-        f"({join_names(columns)}), "
-        f"and failed: {reason(error)}",
-        "Log it with signature=mlflow.models.infer_signature(X), where X is the data frame that "
-        "it was fitted on.",
+        "the model has no signature, and calling it with the family's numeric columns "
+        f"({join_names(columns)}) failed: {reason(error)}",
+        "Log the model with signature=mlflow.models.infer_signature(X), where X is the training "
+        "data frame.",
     )

@@ -79,8 +79,8 @@ def match_columns(
             f"the file has {join_names(names)}, but the family has "
             f"{join_names(column.name for column in (*columns, *optional))}"
             f"{_describe_missing('family', unknown)}{_describe_missing('file', missing)}",
-            "Rename the file's columns to match the family's, or declare those that the file "
-            "reads as columns= in model.py. Nothing was registered.",
+            "Rename the file's columns to match the family's, or declare the model's inputs "
+            "with columns= in model.py. Nothing was registered.",
         )
     sizes = Counter(column for column, _ in filter(None, positions))
     if positions != [(column, item) for column in used_columns for item in range(sizes[column])]:

@@ -23,14 +23,14 @@ def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor:
     """
     if len(columns) != 1:
         order = join_names(column.name for column in columns)
-        return f"no input names were found, so it gets them in this order: {order}"
+        return f"the model has no input names, so columns are passed in this order: {order}"
     if is_generic(tensor):
         return ""
     (column,), name = columns, tensor.replace(":", "__")
     features = [each for each in output_types(plan) if name in (each, each.partition("__")[2])]
     if features and set(features).isdisjoint(column.expr.names()):
         raise BadInput(
-            f"the model reads {tensor}, but the family's only column is {column.name}",
+            f"the model expects input {tensor}, but the family's only column is {column.name}",
             f"Declare {features[0]} as columns= in model.py, or rename the model's input.",
         )
     return f"the family has no column {tensor}, so {column.name} is used for that input"
@@ -51,8 +51,8 @@ def unknown_categories_warning(
     if not has_near_match and unseen.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
         return ""
     return (
-        f"{100 * unseen.total() / counts.total():.3g}% of the values of {column.name} are not "
-        "among its categories, so check that they are spelled as in its training data"
+        f"{100 * unseen.total() / counts.total():.3g}% of the values in {column.name} are not "
+        "among the model's categories; check that their spelling matches the training data"
     )
 
 

@@ -36,8 +36,8 @@ _ALL_SCORES = Answer("embedding", width=1)
 _EXTREME = 1e30
 _TORCH_SUFFIXES = (".bin", ".ckpt", ".pt", ".pt2", ".pth")
 _TORCH_HINT = (
-    "Export the network with torch.onnx.export, save it with mlflow.pytorch, or load it in a class "
-    "for custom_model."
+    "Export the network with torch.onnx.export, save it with mlflow.pytorch, or load it in a "
+    "custom_model class."
 )
 _ANY_WIDTH = 1 << 20
 """The column count to assume when a model does not declare its input width."""
@@ -117,7 +117,7 @@ def _check_in_child(path: Path, *arguments: str) -> bytes:
             f"{path.name} is not a supported type of model file",
             _TORCH_HINT
             if path.suffix.lower() in _TORCH_SUFFIXES
-            else f"Save it as one of {', '.join(KINDS)}, or with joblib as .joblib.",
+            else f"Save the model as one of {', '.join(KINDS)}, or with joblib as .joblib.",
         )
     if not path.is_file():
         raise NotFound(f"file {path} not found")
@@ -128,7 +128,7 @@ def _check_in_child(path: Path, *arguments: str) -> bytes:
     except Unfinished as error:
         raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
-        hint = error.hint or "Save it again with the original library. Nothing was registered."
+        hint = error.hint or "Resave the model with its original library. Nothing was registered."
         if KINDS[path.suffix.lower()] == "torch" and "module" in error.what:
             hint = _TORCH_HINT
         raise DamagedData(
@@ -207,7 +207,7 @@ def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> No
         if xgboost_files.category_splits(learner) - categorical:
             raise DamagedData(
                 "it splits by category but does not store the category names",
-                "Fit it on pandas categories with XGBoost 3.1 or later, which saves their names.",
+                "Train on pandas categoricals with XGBoost 3.1 or later, which saves the names.",
             )
         class_count_matches = xgboost_files.scores_per_row(learner) == len(classes)
         rewrite(path, file, classes if class_count_matches else (), expected.rounds)
@@ -312,8 +312,8 @@ def _predict(runtime: Runtime, matrix: Matrix) -> Floats:
         if "unknown category" not in str(error).lower():
             raise DamagedData(f"it cannot predict: {reason(error)}") from error
         raise DamagedData(
-            "its OneHotEncoder fails on unknown or missing categories",
-            "Fit it with handle_unknown='ignore', or import the pipeline as a joblib file.",
+            "the model's OneHotEncoder fails on unknown or missing categories",
+            "Fit the encoder with handle_unknown='ignore', or import the pipeline via joblib.",
         ) from error
 
 

@@ -41,8 +41,8 @@ def check_objective(objective: object, answer: Answer) -> None:
         raise BadInput(
             f"the model's objective {objective} scores classes independently, so its "
             "probabilities do not add up to 1",
-            "Fit it with the objective multiclass, or divide each row by its sum in a class for "
-            "custom_model.",
+            "Train the model with the objective multiclass, or normalize the probabilities in a "
+            "custom_model class.",
         )
 
 
@@ -78,7 +78,7 @@ def stored_categories(
     is_text = {i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)}
 
     def fits(index: int, categories: Sequence[Any], fraction: float) -> bool:
-        """Whether the fraction of distinct values among the categories exceeds the minimum."""
+        """Whether more than ``fraction`` of an input's distinct values are in ``categories``."""
         column = columns[index]
         if not _could_be_codes(ranges[index], len(categories)):
             return False
@@ -94,13 +94,19 @@ def stored_categories(
     required, thresholds = is_text.union(categorical_inputs), split_thresholds(text)
 
     def has_all_codes(index: int, count: int) -> bool:
-        """Whether an input was fitted on the integers below ``count``."""
-        doubled = 2 * thresholds.get(index, np.empty(0))
-        is_whole = len(doubled) > 0 and np.allclose(doubled, doubled.round())
+        """Whether an input's training values span the codes 0 to ``count - 1``."""
+        doubled_thresholds = 2 * thresholds.get(index, np.empty(0))
+        is_whole = len(doubled_thresholds) > 0 and np.allclose(
+            doubled_thresholds, doubled_thresholds.round()
+        )
         return is_whole and ranges[index] == f"[0:{count - 1}]"
 
     def is_candidate(index: int, categories: Sequence[Any], fraction: float) -> bool:
-        """Like ``fits``, but prefers inputs with every code, since any flag fits 0, 1, 2, …."""
+        """Whether an input is a plausible match for a category list.
+
+        Inputs that span every code are preferred, because any binary column would match categories
+        such as 0, 1, 2.
+        """
         count = len(categories)
         is_numbered = list(categories) == list(range(count))
         if is_numbered and index not in required and ranges[index] != f"[0:{count - 1}]":
@@ -124,8 +130,8 @@ def stored_categories(
     raise BadInput(
         f"the model was fitted on {len(lists)} pandas category columns ({preview}), which cannot "
         "be matched unambiguously to the family's columns",
-        "Give these columns the model's categories with columns= in model.py, or encode them with "
-        "OrdinalEncoder in a scikit-learn pipeline and import that.",
+        "Map these columns to the model's categories with columns= in model.py, or import a "
+        "scikit-learn pipeline that encodes them with OrdinalEncoder.",
     )
 
 
@@ -151,7 +157,10 @@ def _find_assignments(
     required: set[int],
     fits: Callable[[int, Sequence[Any]], bool],
 ) -> list[tuple[int, ...]]:
-    """Finds up to two ways to map category lists to inputs, covering ``required``."""
+    """Finds assignments of category lists to inputs that cover all ``required`` inputs.
+
+    Returns at most two assignments, which is enough to detect ambiguity.
+    """
     assignments: dict[int, list[tuple[int, ...]]] = {
         0: [()]
     }  # by the number of lists that are placed
@@ -172,11 +181,11 @@ def _find_assignments(
 
 
 def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
-    """Rewrites a model to read float32 inputs and return the given classes in order.
+    """Rewrites a model to accept float32 inputs and return the given classes in order.
 
-    A threshold lies halfway between two training values, and is often a round number like 0.2,
-    which goes left. As float32 that number may be larger, so the threshold is rounded with it.
-    Class 0 negates a binary model.
+    Split thresholds are rounded to float32 too. Otherwise an input equal to a threshold, such as
+    0.2, could round up and take the wrong branch. For a binary model, selecting class 0 negates the
+    raw score.
     """
     head, trees, tail = _split_sections(text)
     trees = [_map_field(tree, "threshold", _round_threshold) for tree in trees]

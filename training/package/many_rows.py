@@ -57,7 +57,7 @@ def row_wise_converter(prepare: PrepareRows) -> PrepareMany:
 def _fill_columns(
     matrix: Matrix, group: OutputGroup, columns_of: Mapping[int, Sequence[int]]
 ) -> None:
-    """Writes a group's columns into the matrix."""
+    """Copies an output group's feature values into the corresponding matrix columns."""
     pairs = [
         (index, number)
         for number, output in enumerate(group.outputs)

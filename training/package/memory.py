@@ -31,7 +31,7 @@ def release_memory() -> None:
 
 
 def resident_bytes(package: Package) -> int:
-    """Measures the memory used by one additional copy of the model; at least one page.
+    """Measures the resident memory of one additional model instance (at least one page).
 
     Averages over several copies of a small model, because a single one may fit into pages that the
     process already has. Call it in a separate process that has loaded the model before.

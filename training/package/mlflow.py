@@ -76,15 +76,15 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
             "Pass the model file itself, or a folder with an MLmodel file.",
         ) from None
     except (yaml.YAMLError, AttributeError, KeyError, OSError, TypeError, ValueError) as error:
-        cause = f"it has no entry {error}" if isinstance(error, KeyError) else error
+        cause = f"missing key {error}" if isinstance(error, KeyError) else error
         raise DamagedData(
             f"{folder / 'MLmodel'} cannot be read: {cause}", _SAVE_AGAIN_HINT
         ) from error
     if file is None or settings is None:
         if "python_function" not in flavors:
             raise BadInput(
-                f"{folder} has a model that MLflow cannot call: {', '.join(flavors)}",
-                "Log it as an mlflow.pyfunc.PythonModel, or import the model file itself.",
+                f"MLflow model {folder} has no supported flavor; found: {', '.join(flavors)}",
+                "Log the model as an mlflow.pyfunc.PythonModel, or import the model file itself.",
             )
         zip_path = shutil.make_archive(str(scratch / "model"), "zip", folder)
         return Path(zip_path).rename(scratch / f"model{ARCHIVE}")
@@ -112,13 +112,13 @@ def _check_layout(metadata: Any) -> None:
         isinstance(name, str) and isinstance(settings, dict | None)
         for name, settings in flavors.items()
     ):
-        raise ValueError("flavors must map the name of each flavor to its settings")
+        raise ValueError("flavors must be a mapping from flavor name to settings")
     try:
         for side in ("inputs", "outputs"):
             specs = json.loads((metadata.get("signature") or {}).get(side) or "[]")
             _column_names(specs, has_tensors=True)
     except (AttributeError, KeyError, TypeError, ValueError):
-        raise ValueError("its signature must have JSON lists of columns or tensors") from None
+        raise ValueError("the signature must contain JSON lists of columns or tensors") from None
 
 
 def _code_files(folder: Path, code: str) -> dict[str, Path]:
@@ -191,7 +191,7 @@ def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
             if _SIGNATURE not in archive.namelist():
                 return file, MlflowSettings()
             if any(member.compress_type != ZIP_STORED for member in archive.infolist()):
-                raise ValueError("it is compressed")
+                raise ValueError("compressed archives are not supported")
             metadata = json.loads(archive.read(_SIGNATURE))
             model = folder / Path(metadata["file"]).name
             if file.suffix == _DATA_ARCHIVE and model.suffix not in _DATA_SUFFIXES:

@@ -71,7 +71,7 @@ class InputColumn:
         """The column's NumPy type name. Raises DamagedData if the type is unsupported."""
         name = TensorProto.DataType.Name(self.element_type).lower()
         if not re.fullmatch(r"bool|double|float(16)?|u?int(8|16|32|64)", name):
-            message = f"the input {self.name} has the type {name}, which is not supported"
+            message = f"model input {self.name} has unsupported type {name}"
             raise DamagedData(message, "Export the model with float32 inputs.")
         return str(helper.tensor_dtype_to_np_dtype(self.element_type).name)
 
@@ -275,8 +275,8 @@ def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> di
         is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
         if is_cast or node.op_type in _TEXT_PARSING_OPS:
             raise DamagedData(
-                f"it parses the strings in {', '.join(sorted(columns))} with {node.op_type}, but "
-                "text inputs of ONNX models must be categories",
+                f"the model parses the strings in {', '.join(sorted(columns))} with "
+                f"{node.op_type}, but string inputs to ONNX models must be categories",
                 PICKLE_HINT,
             )
         lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]

@@ -135,7 +135,7 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
     elif answer.kind in ("probability", "classes"):
         raise DamagedData(
             "it returns classes, but not their probabilities",
-            "Export it with a probability output.",
+            "Export the model with a probability output.",
         )
     return bytes(model.SerializeToString())
 
@@ -159,7 +159,7 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
     else:
         raise DamagedData(
             f"it returns {width} numbers for a row, but has {max(indexes) + 1} or more classes",
-            "Export it with a probability output.",
+            "Export the model with a probability output.",
         )
     return bytes(model.SerializeToString())
 

@@ -1,6 +1,7 @@
-"""Matches a model's named outputs to its family's targets, classes or quantiles.
+"""Matches a model's named outputs to the model family's targets, classes or quantiles.
 
-Outputs are those of an ONNX graph or of MLflow's signature, or the columns that a class returns.
+Output names come from the ONNX graph, the MLflow signature, or the columns returned by a custom
+model.
 """
 
 from __future__ import annotations
@@ -47,7 +48,11 @@ _ANY_CLASS = "tondo: any other class"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class OutputOptions:
-    """The family's ``labels`` (see ``Spine.labels``) and the ``--model-output`` names."""
+    """Options for selecting which model outputs to serve.
+
+    Contains the model family's ``labels`` (see ``Spine.labels``) and the names passed to
+    ``--model-output``.
+    """
 
     labels: Mapping[str, Expr] = field(default_factory=dict)
     chosen: tuple[str, ...] = ()
@@ -59,15 +64,15 @@ def are_numbered(names: Sequence[str]) -> bool:
 
 
 def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, ...]:
-    """Returns the indexes of the ``--model-output`` names. Raises BadInput for invalid ones."""
-    chosen = options.chosen
-    if not set(chosen) <= set(names) or len(set(chosen)) < len(chosen):
+    """Resolves ``--model-output`` names to output indexes. Raises BadInput for invalid names."""
+    selected_names = options.chosen
+    if not set(selected_names) <= set(names) or len(set(selected_names)) < len(selected_names):
         raise BadInput(
-            f"--model-output has {join_names(chosen)}, but the model's outputs are "
+            f"--model-output specifies {join_names(selected_names)}, but the model's outputs are "
             f"{join_names(names)}",
             "List only the model's outputs, without duplicates.",
         )
-    return tuple(map(names.index, chosen))
+    return tuple(map(names.index, selected_names))
 
 
 def check_chosen_levels(answer: Answer, options: OutputOptions) -> None:
@@ -119,12 +124,12 @@ def unmatched_outputs_error(names: Sequence[str], answer: Answer) -> BadInput:
     """Builds the error that tells the user to select outputs with ``--model-output``."""
     if answer.is_single:
         return BadInput(
-            f"the model has the outputs {join_names(names)}, and the family's label does not say "
-            "which one to serve",
+            "cannot infer which output to serve from the family's label: the model's outputs are "
+            f"{join_names(names)}",
             f"Select one with --model-output, e.g. --model-output {shlex.quote(names[0])}",
         )
     return BadInput(
-        f"the model has the outputs {join_names(names)}, but the family has "
+        f"the model's outputs are {join_names(names)}, but the family expects "
         f"{join_names(answer.names)}",
         f"Pass --model-output with the outputs for {join_names(answer.names)}, in this order and "
         "separated by commas.",
@@ -142,8 +147,8 @@ def check_positive_output(
     is_other = bool(subject) and not match_label_outputs([name], Answer(), options)
     if is_other and _is_probability(name) and is_reversed(scores, labels):
         raise BadInput(
-            f"the model returns {name}, which is lower for the family's positive rows than for "
-            "its negative ones, so it is the probability of another class",
+            f"model output {name} is lower for positive rows than for negative rows, so it "
+            "appears to be the probability of another class",
             hint,
         )
 
@@ -152,27 +157,27 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
     """Returns a note on which outputs are served, and on targets matched by position."""
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
-        served = (name if name == part else f"{name} as {part}" for name, part in pairs)
-        return f"it serves the outputs {join_names(served)}"
-    remarks = [f"it serves the output {name}" for name in names]
+        descriptions = (name if name == part else f"{name} as {part}" for name, part in pairs)
+        return f"serving model outputs {join_names(descriptions)}"
+    remarks = [f"serving model output {name}" for name in names]
     if answer.kind == "values" and not answer.is_single:
         remarks.append(
-            "its outputs are matched to the targets by position, as "
-            f"{join_names(answer.names)}. If "
-            "it was fitted in another order, reorder the label in model.py and import it again"
+            "the model's outputs are matched to the targets by position, as "
+            f"{join_names(answer.names)}. If the model was trained with a different target order, "
+            "reorder the label in model.py and reimport the model"
         )
     return "; ".join(remarks)
 
 
 def levels_warning(names: Sequence[str], answer: Answer) -> str:
-    """Returns a warning that quantile levels are assumed, or "" if the outputs name them."""
+    """Returns a warning if quantile levels cannot be inferred from the output names, else ""."""
     if answer.kind != "quantiles":
         return ""
     with suppress(BadInput):
         if names and _match_levels(names, answer):
             return ""
     return (
-        "its quantile levels cannot be read from the model, so they are assumed to be "
+        "the model does not record its quantile levels, so they are assumed to be "
         f"{join_names(answer.names)}. If it was fitted for other levels, set quantiles= in model.py"
     )
 
@@ -182,9 +187,8 @@ def unnamed_outputs_warning(names: Sequence[str], answer: Answer) -> str:
     if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
         return ""
     return (
-        "predict returns columns without names, which are read as "
-        f"{join_names(answer.names)}, in this "
-        "order. To match them by name, return a data frame with these columns"
+        f"predict returns unnamed columns, which are interpreted as {join_names(answer.names)}, "
+        "in this order. To match them by name, return a data frame with these columns"
     )
 
 
@@ -248,7 +252,7 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
             return tuple(map(levels.index, family_levels))
     if all(set(levels) - {None, *family_levels} for levels in candidates):
         raise BadInput(
-            f"the model predicts the quantiles {join_names(names)}, but the family has "
+            f"the model predicts the quantiles {join_names(names)}, but the family expects "
             f"{join_names(answer.names)}",
             "Set quantiles= in model.py to the model's quantile levels.",
         )

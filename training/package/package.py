@@ -53,7 +53,7 @@ class Package:
 
     @property
     def plan(self) -> ServicePlan:
-        """The compiled service that the model reads."""
+        """The compiled feature service plan that provides the model's inputs."""
         return self.manifest.plan
 
     @property
@@ -72,7 +72,7 @@ class Package:
 
     @contextmanager
     def sharing(self, runtime: Runtime) -> Iterator[None]:
-        """Shares a runtime through ``shared_runtime``, and closes it on exit."""
+        """Exposes ``runtime`` as ``shared_runtime`` within the context, and closes it on exit."""
         self._shared.append(runtime)
         try:
             yield
@@ -108,10 +108,10 @@ class Package:
 
 
 def load_package(path: Path, expect_digest: str) -> Package:
-    """Loads the package at ``path``, after verifying its digest.
+    """Loads the package at ``path`` after verifying its digest.
 
-    A part of a version's package can also be loaded by that package's digest, as ``DIGEST/item``.
-    Raises NotFound, or DamagedData if the digest differs.
+    A nested package can be verified against its parent's digest, written as ``DIGEST/item``. Raises
+    NotFound if the package is missing, or DamagedData on a digest mismatch.
     """
     if not path.is_dir():
         raise NotFound(f"package not found at {path}", "Check whether the artifacts were moved.")

@@ -1,4 +1,4 @@
-"""Checks that a model in its runtime gives the same scores as in its original library."""
+"""Checks that a model's serving runtime reproduces the original library's scores."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def check_parity(
     max_difference = difference(answer.sort_quantiles(expected), scores)
     if max_difference > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
         raise DamagedData(
-            f"the scores of {kind} differ from the trainer's by {max_difference:.2g}",
+            f"the saved {kind} model's scores differ from the trainer's by {max_difference:.2g}",
             "Check that all parts of the model are saved.",
         )
     return Parity(kind, len(rows), max_difference)

@@ -1,4 +1,4 @@
-"""Checks that a custom-code model must pass before it is registered."""
+"""Pre-registration validation for custom-code models."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def check_not_classes(path: Path, answer: Answer, scores: Floats) -> None:
     is_mlflow = read_metadata(path)["class"] == "saved:Saved"
     if is_mlflow and answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         raise BadInput(
-            "the model only returns 0 or 1, which are classes and not probabilities",
-            "Log it as an mlflow.pyfunc.PythonModel whose predict calls predict_proba, or do that "
-            "in a class for custom_model.",
+            "the model only returns 0 or 1, but probabilities are required",
+            "Wrap the model in an mlflow.pyfunc.PythonModel or a custom_model class whose "
+            "predict method calls predict_proba.",
         )

@@ -21,12 +21,12 @@ _ROWS, _SINGLE_ROWS, _MAX_MISSING_COLUMNS = 24, 4, 16
 _TOLERANCE = 1e-4
 """The tolerance for float32 rounding, which varies with the batch size."""
 _INDEPENDENCE_HINT = (
-    "Compute each prediction from its own row. Fit means, ranks and category codes in training, "
-    "and read them in load."
+    "Each prediction must depend only on its own row. Compute means, ranks and category codes "
+    "during training, and restore them in load()."
 )
 _ORDER_HINT = (
-    "Return predictions in the order of the rows, or as a Series that keeps their index: "
-    "reset_index, merge and to_numpy drop it."
+    "Return predictions in input order, or as a Series with the input's index. Note that "
+    "reset_index, merge and to_numpy drop the index."
 )
 
 
@@ -60,8 +60,8 @@ def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
     shuffled = np.random.default_rng(0).permutation(len(rows))
     yield "when the rows are shuffled", shuffled, _ORDER_HINT
     for index in shuffled[:_SINGLE_ROWS]:
-        yield "when it is alone", np.array([index]), _INDEPENDENCE_HINT
-    yield "among other rows", shuffled[-_ROWS:], _INDEPENDENCE_HINT
+        yield "when the row is scored alone", np.array([index]), _INDEPENDENCE_HINT
+    yield "when the row is scored with different rows", shuffled[-_ROWS:], _INDEPENDENCE_HINT
     yield "when rows are repeated", np.tile(shuffled[:_SINGLE_ROWS], 2), _INDEPENDENCE_HINT
 
 

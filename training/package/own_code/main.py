@@ -61,7 +61,7 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
 
 @lru_cache(16)
 def _column_index(*names: str) -> Any:
-    """Returns a cached column index, which takes pandas longer to build than the frame."""
+    """Returns a cached pandas column index, since building it dominates frame creation time."""
     return pd.Index(names)
 
 
@@ -101,9 +101,9 @@ def _load_model(folder: Path, metadata: Mapping[str, Any]) -> Any:
 class Predictor:
     """Calls a model and aligns its predictions with the input rows and the output names.
 
-    ``about`` has the model's ``columns``, and the ``answer`` with its kind and names. Its
-    ``outputs``, if any, are the columns of a result to return. ``result_names`` are the columns of
-    the first result, which are numbered if it has no names.
+    The model's metadata provides the input ``columns``, the output kind and names (``answer``), and
+    optionally the result columns to return (``outputs``). ``result_names`` records the first
+    result's column names, or their positions if the columns are unnamed.
     """
 
     def __init__(self, model: Any, about: Mapping[str, Any]) -> None:
@@ -189,7 +189,7 @@ class Predictor:
         if indexes is None:
             raise ValueError(
                 f"predict returned the columns {', '.join(texts)}, but the family expects "
-                f"{', '.join(self._outputs or names)}: give them these names, or return an array "
+                f"{', '.join(self._outputs or names)}: rename the columns, or return an array "
                 "in this order"
             )
         return (

@@ -47,7 +47,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class CodeFailed(Exception):
-    """An exception in a model's custom code. The message includes the traceback."""
+    """Raised when a model's custom code fails. The message includes the traceback."""
 
     def __init__(self, trace: str) -> None:
         # The message follows the last frame, and may have several lines.
@@ -58,11 +58,11 @@ class CodeFailed(Exception):
 
 
 class ProcessEnded(Exception):
-    """A model's process exited, or was killed for exceeding a limit."""
+    """Raised when a model process exits or is killed for exceeding a limit."""
 
 
 class ProcessInterrupted(ProcessEnded, Transient):
-    """The process of a model timed out or was killed, which may be due to load."""
+    """Raised when a model process times out or is killed, possibly because of system load."""
 
 
 class ModelProcess:
@@ -128,8 +128,8 @@ class ModelProcess:
         self._process.wait()
         self._channel.close()
 
-    def _warn_once(self, rounded: set[str]) -> None:
-        if names := rounded - self._rounded:
+    def _warn_once(self, rounded_columns: set[str]) -> None:
+        if names := rounded_columns - self._rounded:
             self._rounded |= names
             _log.warning("%s", rounding_warning(sorted(names)))
 
@@ -175,9 +175,11 @@ class ModelProcess:
         if self._process.poll() is not None:
             raise self._exit_error()
         if time.monotonic() > self._wait_until:
-            raise ProcessInterrupted("it did not respond within its time limit")
+            raise ProcessInterrupted("the model process did not respond within its time limit")
         if self.exceeds_memory_limit():
-            raise ProcessEnded(f"it used more memory than its limit of {self._memory / 1e9:g} GB")
+            raise ProcessEnded(
+                f"the model process used more memory than its limit of {self._memory / 1e9:g} GB"
+            )
 
     def _exit_error(self) -> ProcessEnded:
         with suppress(subprocess.TimeoutExpired):
@@ -185,7 +187,7 @@ class ModelProcess:
         status = self._process.returncode
         cause = f"signal {-status}" if status and status < 0 else f"status {status}"
         kind = ProcessInterrupted if status == -signal.SIGKILL else ProcessEnded
-        return kind(f"its process exited ({cause})")
+        return kind(f"the model process exited ({cause})")
 
 
 def _environment(packages: Path | None) -> dict[str, str]:

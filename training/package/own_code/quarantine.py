@@ -1,4 +1,4 @@
-"""Identifies callers whose requests keep crashing or blocking the process of a model."""
+"""Identifies callers whose requests repeatedly crash or hang a model process."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _NEVER = float("-inf")
 
 
 class Quarantine:
-    """Tracks one model's callers. Thread-safe; times are monotonic seconds.
+    """Tracks which callers crash a model process. Thread-safe; times are monotonic seconds.
 
     A caller is quarantined for ten minutes if the process dies while handling only that caller's
     requests, and had already died in the previous ten minutes.

@@ -45,10 +45,8 @@ def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, st
 def rounding_warning(names: Collection[str]) -> str:
     """Returns a precision-loss warning for the columns, or "" if there are none."""
     remark = (
-        f"the model receives numbers as float64, which rounds the integers beyond 2**53 in "
-        f"{join_names(names)}; if every digit matters, as in an ID, pass them as strings "
-        "with cast(str) "
-        "in columns= of model.py"
+        f"integers beyond 2**53 in {join_names(names)} lose precision because the model receives "
+        "float64; to preserve exact values such as IDs, apply cast(str) in columns= in model.py"
     )
     return remark if names else ""
 

@@ -66,7 +66,7 @@ class OwnCodeRuntime(Runtime):
     is_apart = True
 
     def __init__(self, path: Path, answer: Answer) -> None:
-        """Raises CodeFailed or ProcessEnded if the model does not load."""
+        """Starts the model process. Raises CodeFailed or ProcessEnded if loading fails."""
         self._quarantine = Quarantine()
         self._failures = deque[tuple[float, str]](maxlen=1_000)
         self._new_worker = partial(_ModelWorker, path, answer, self._quarantine, self._failures)
@@ -101,7 +101,7 @@ class OwnCodeRuntime(Runtime):
         now = time.monotonic()
         if self._quarantine.should_isolate(caller, now):
             if self._isolated is None:
-                _log.warning("a caller keeps crashing a model process and is now isolated")
+                _log.warning("isolating a caller whose requests repeatedly crash the model process")
                 self._isolated = self._new_worker(self._worker)
                 self._close_isolated = weakref.finalize(self, self._isolated.close)
             return self._isolated
@@ -158,7 +158,7 @@ class _ModelWorker:
         threading.Thread(target=self._work, name="tondo:model", daemon=True).start()
 
     def put(self, call: _Call) -> None:
-        """Queues a call."""
+        """Adds a prediction call to the worker's queue."""
         self._calls.put(call)
 
     def close(self) -> None:
@@ -196,7 +196,7 @@ class _ModelWorker:
                 self._fallback.put(call)
 
     def _next_calls(self) -> Sequence[_Call]:
-        """Blocks for at least one call and returns the next batch. Raises _Closed on shutdown."""
+        """Waits for the next batch of calls. Raises _WorkerClosed on shutdown."""
         calls, rows = list[_Call](), 0
         while not calls or (rows + 1 <= self._max_rows and not self._calls.empty()):
             call = self._calls.get()
@@ -263,12 +263,12 @@ class _ModelWorker:
         batches = self._batch_seconds / seconds
         self._max_rows = min(_MAX_BATCH_ROWS, batches * len(matrix))
         if self.process.exceeds_memory_limit():
-            self._restart_reason = "it exceeded its memory limit"
+            self._restart_reason = "the process exceeded its memory limit"
         expected = self._answer.shape(len(matrix))
         if scores.shape != expected:
-            message = f"predict returned the shape {scores.shape}, not {expected}"
+            message = f"predict returned shape {scores.shape}, expected {expected}"
             if scores.shape[:1] != expected[:1]:
-                message += ": return one prediction per row, without dropping or repeating any"
+                message += ": return one prediction per row, without dropping or repeating rows"
             raise CodeFailed(message)
         return scores, seconds
 
@@ -316,4 +316,4 @@ def temporary_model_folder() -> Iterator[str]:
 
 
 class _WorkerClosed(Exception):
-    """The runtime was closed."""
+    """Raised to stop the worker thread when the runtime is closed."""

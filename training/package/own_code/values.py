@@ -110,13 +110,13 @@ def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callabl
     codes, kinds = category_codes(columns), kinds_of(plan, columns)
 
     def encode(matrix: Matrix) -> Matrix:
-        coded = np.full(matrix.shape, np.nan, np.float32)
+        encoded = np.full(matrix.shape, np.nan, np.float32)
         for index, (name, kind) in enumerate(kinds.items()):
             if kind == NUMBER:
-                coded[:, index] = matrix[:, index].astype(np.float64)
+                encoded[:, index] = matrix[:, index].astype(np.float64)
             elif name in codes:
                 vocab, texts = codes[name], matrix[:, index]
-                coded[:, index] = [np.nan if t is None else vocab.get(t, UNKNOWN) for t in texts]
-        return coded
+                encoded[:, index] = [np.nan if t is None else vocab.get(t, UNKNOWN) for t in texts]
+        return encoded
 
     return encode

@@ -43,7 +43,9 @@ def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runti
         message = f"{kind} could not load the model: {reason(error)}"
         if is_transient(error):
             raise Unfinished(message, BUSY_HINT) from error
-        raise DamagedData(message, install_hint(error) or "Train or import it again.") from error
+        raise DamagedData(
+            message, install_hint(error) or "Retrain or reimport the model."
+        ) from error
     needs_sorting = answer.kind == "quantiles" and not answer.is_single
     return OrderedRuntime(runtime, answer) if needs_sorting else runtime
 
@@ -82,11 +84,11 @@ def _open(kind: str, path: Path, answer: Answer) -> Runtime:
 
 
 def _load_torch() -> None:
-    """Imports PyTorch if necessary, without blocking the other threads of the process for long.
+    """Imports PyTorch while minimizing pauses in other threads.
 
-    A plain import blocks them for up to two seconds at a time, because half a gigabyte of code is
-    linked while the thread holds the interpreter lock, and because the garbage collector scans a
-    million new objects repeatedly. This way they pause for a quarter of a second.
+    A plain import stalls other threads for up to two seconds at a time: it links about 500 MB of
+    code while holding the GIL, and triggers repeated garbage collection of a million new objects.
+    This function reduces the pauses to about 250 ms.
     """
     if "torch" in sys.modules:
         return

@@ -38,7 +38,7 @@ Section = dict[str, str]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Tree:
-    """A tree whose leaves follow its inner nodes. Children are node indexes."""
+    """A decision tree stored as arrays, with internal nodes first. Children are node indexes."""
 
     left: Ints
     right: Ints

@@ -45,11 +45,11 @@ _BUILT_IN = {
 
 def module_class(name: str) -> type[torch.nn.Module]:
     """Looks up a built-in or plugin module class. Raises DamagedData if not found."""
-    plugins = {point.name: point for point in entry_points(group=GROUP)}
+    plugins = {entry_point.name: entry_point for entry_point in entry_points(group=GROUP)}
     if name in _BUILT_IN:
         return _BUILT_IN[name]
     if name in plugins:
         module: type[torch.nn.Module] = plugins[name].load()
         return module
     hint = did_you_mean(name, [*_BUILT_IN, *plugins], "modules")
-    raise DamagedData(f"its module class {name!r} is not installed", hint)
+    raise DamagedData(f"PyTorch module class {name!r} is not installed", hint)

@@ -6,7 +6,7 @@ import torch
 
 
 class Network(torch.nn.Module):  # type: ignore[misc]
-    """A network whose ``raw`` output is converted to probabilities or to the label's unit.
+    """Base class for networks that map ``raw`` outputs to probabilities or unscaled targets.
 
     A single output gives one number per row. The ``target`` buffer holds the mean and standard
     deviation of numeric labels.
@@ -31,7 +31,7 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         raise NotImplementedError
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:
-        """Precomputes the part of the forward pass that training never changes; see ``raw_of``."""
+        """Precomputes the non-trainable part of the forward pass, as input for ``raw_of``."""
         return rows
 
     def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:

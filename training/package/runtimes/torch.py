@@ -58,14 +58,13 @@ def load_module(path: Path) -> torch.nn.Module:
         module.load_state_dict(tensors, assign=True)
     except (TypeError, ValueError, RuntimeError) as error:
         reason = " ".join(str(error).split())
-        raise DamagedData(f"its tensors do not fit its module: {reason}") from error
+        raise DamagedData(f"the saved tensors do not match the module: {reason}") from error
     return module.eval().requires_grad_(False)
 
 
 def _check_names(tensors: set[str], expected: set[str], module: str) -> None:
     if tensors != expected:
         raise DamagedData(
-            f"its tensors do not fit its module: it has {join_names(sorted(tensors))}, "
-            "but the class "
-            f"{module} has {join_names(sorted(expected))}"
+            f"the saved tensors do not match the module: found {join_names(sorted(tensors))}, "
+            f"but class {module} expects {join_names(sorted(expected))}"
         )
