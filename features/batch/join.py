@@ -77,7 +77,7 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
             return pa.nulls(spine.num_rows, to_arrow(dtype))
         example = f"{column[int(is_missing.argmin())].as_py()!r:.80}"
         raise BadInput(
-            f"invalid spine column {name!r}: {error.what} (first value: {example})",
+            f"the spine's column {name!r}: {error.what} (its first value is {example})",
             error.hint or f"Cast the column to {dtype}.",
         ) from None
 
@@ -133,9 +133,7 @@ def assemble(
                 bad.count(request.view.name, AsOf({name: values}, masks))
     for output in plan.outputs:
         if output.column in spine.column_names:
-            raise BadInput(
-                f"the spine already has a column {output.column!r}", "Rename the spine column."
-            )
+            raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")
     for output in plan.outputs:
         column = features[f"@{output.view}:{output.feature}"]
         spine = spine.append_column(output.column, column)
