@@ -178,7 +178,7 @@ def test_creating_twice_is_nothing(lake: Lake) -> None:
     lake.append(PLAIN.name, rows("a"))
     lake.create(PLAIN)
     assert lake.describe(PLAIN.name).rows == 1
-    with pytest.raises(Conflict, match="'key' as string, not int64"):
+    with pytest.raises(Conflict, match=r"'key' in \S+ has type string, not int64"):
         lake.create(TableSpec(PLAIN.name, SCHEMA.set(0, pa.field("key", pa.int64()))))
 
 

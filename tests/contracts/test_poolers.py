@@ -39,7 +39,7 @@ def test_a_writer_whose_session_was_lent_writes_no_more(postgres: PostgresServer
             between.switch("session")
             with SqlGallery(place, CLOCK, who="the second") as second:
                 second.create(draft(3))
-                with pytest.raises(SettingsError, match="share sessions"):
+                with pytest.raises(SettingsError, match="shares sessions"):
                     first.create(draft(4))
                 first.close()
                 assert place.holder().startswith("the second")

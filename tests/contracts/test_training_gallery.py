@@ -139,8 +139,8 @@ def test_versions_are_found_by_what_is_known_about_them(gallery: Gallery) -> Non
 @pytest.mark.parametrize(
     ("search", "said"),
     [
-        (having("acu", 1), "no version has 'acu'"),
-        (Search(sort="table"), "cannot be sorted by table"),
+        (having("acu", 1), "unknown version attribute 'acu'"),
+        (Search(sort="table"), "cannot sort versions by table"),
         (Search((Condition("auc", "==", 1),)), "is not a comparison operator"),
         (Search(after=(FAMILY, 9)), "no page found after"),
     ],
@@ -192,7 +192,7 @@ def test_versions_with_an_alias_cannot_be_pruned(gallery: Gallery) -> None:
     """If an alias names one of them, none is marked."""
     made = [gallery.create(draft(i)) for i in (1, 2)]
     gallery.move_alias(FAMILY, "champion", 2, None)
-    with pytest.raises(Conflict, match=r"cannot be pruned: it is champion"):
+    with pytest.raises(Conflict, match=r"cannot prune .*: it is in use as champion"):
         gallery.prune([(FAMILY, 1), (FAMILY, 2)])
     assert gallery.list() == tuple(made)
 

@@ -119,7 +119,7 @@ def test_a_verdict_names_what_got_worse() -> None:
     gain = Comparison("revenue", "b", (500, 500), 20, 1, 0.7, 1.5, 0.001, BETTER)
     loss = Comparison("latency_ms", "b", (500, 500), 2, 1, 0.5, 1.5, 0.001, WORSE)
     same = Comparison("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, OPEN)
-    slower = "latency_ms is 0.5 to 1.5 higher than with the control"
+    slower = "latency_ms is 0.5 to 1.5 higher than in the control arm"
     assert decide("b", "a", [gain, same, loss]).text == f"b is worse: {slower}."
     assert decide("b", "a", [loss, same]).text == f"b is worse: {slower}."
     assert decide("b", "a", [gain, same]).verdict == BETTER

@@ -165,5 +165,5 @@ def test_outcomes_that_are_kept_for_a_while_are_labels() -> None:
     source = replace(SOURCE, keep=9 * DAY)
     for label in (Label(source, "y", DAY, ("id",), is_id=True), Label(source, "y", DAY, ("k",))):
         assert [output.column for output in label_plan(label).outputs] == ["label"]
-    with pytest.raises(DefinitionError, match="no longer retains"):
+    with pytest.raises(DefinitionError, match="requires more history"):
         label_plan(Label(source, "y", 10 * DAY, ("k",)))

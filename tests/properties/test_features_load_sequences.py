@@ -202,7 +202,7 @@ class Loads(RuleBasedStateMachine):
             if self._valid([file]) and self.overrides[file] - files:
                 assert "loaded before, but" in remarks
             if self._valid([file]) and self.zones[file] != self.zone:
-                assert "other options" in remarks or "loaded before" in remarks
+                assert "different options" in remarks or "loaded before" in remarks
 
     def _chosen(self, numbers: list[int]) -> tuple[list[Path], dict[Path, File]]:
         paths = sorted(self.files)

@@ -113,8 +113,8 @@ def test_a_stream_takes_back_what_the_tail_has(
     [
         (last(col("x")), {}, "last cannot"),
         (greatest(col("x")).over(9_000), {}, "max cannot"),
-        (count().by("k"), {}, "a map would keep"),
-        (count(), {"ttl": 9_000}, "the age"),
+        (count().by("k"), {}, "cannot remove empty groups"),
+        (count(), {"ttl": 9_000}, "ttl= cannot track"),
         (total(col("n") * 2), {}, "can fail"),
         (count().where(col("n") + 1 > 0), {}, "can fail"),
     ],

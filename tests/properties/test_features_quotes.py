@@ -79,13 +79,13 @@ def test_quotes_are_read_as_strict_csv_reads_them_or_reported(
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ('key,left,right\na,b,"open\n' + "c,d,e\n" * 40, "line 2: a quote is never closed"),
-        ("key,left,right\n" + "c,d,e\n" * 40 + 'a,b,"cut', "line 42: a quote is never closed"),
-        ('key,left,right\ra,b,c\ra,b,"open\rc,d,e\r', "line 3: a quote is never closed"),
-        ('key, left, right\na, b, "open\nc, d, e\n', "line 2: a quote is never closed"),
-        ('key,left,right,"note\na,b,c,d\n', "line 1: a quote is never closed"),
-        ('key,left,right\na,"5\\" x","b\\"\nc,d,e\n', "line 2: a quote is never closed"),
-        ('key\tleft\tright\na\tb\t"x\nc\td\te\nf\tg\t"y\n', "line 2: .* next one, in line 4"),
+        ('key,left,right\na,b,"open\n' + "c,d,e\n" * 40, "line 2: unterminated quoted value"),
+        ("key,left,right\n" + "c,d,e\n" * 40 + 'a,b,"cut', "line 42: unterminated quoted value"),
+        ('key,left,right\ra,b,c\ra,b,"open\rc,d,e\r', "line 3: unterminated quoted value"),
+        ('key, left, right\na, b, "open\nc, d, e\n', "line 2: unterminated quoted value"),
+        ('key,left,right,"note\na,b,c,d\n', "line 1: unterminated quoted value"),
+        ('key,left,right\na,"5\\" x","b\\"\nc,d,e\n', "line 2: unterminated quoted value"),
+        ('key\tleft\tright\na\tb\t"x\nc\td\te\nf\tg\t"y\n', "line 2: .* next quote on line 4"),
     ],
 )
 def test_a_quote_that_swallows_rows_is_refused(text: str, message: str, block: int) -> None:
@@ -98,7 +98,7 @@ def test_rows_between_two_matching_quotes_are_reported() -> None:
     """The file is valid, but the quotes may as well be ditto marks."""
     rows, remarks = read('key\tleft\tright\na\tb\t"\nc\td\te\nf\tg\t"\n')
     assert len(rows) == 1
-    assert "line 2: lines that look like rows" in remarks
+    assert "line 2: a quoted value spans multiple" in remarks
 
 
 def test_harmless_quotes_get_no_remark() -> None:

@@ -297,7 +297,10 @@ def test_a_held_version_is_promoted_only_by_force(tondo: Tondo) -> None:
 @pytest.mark.parametrize(
     ("phase", "why"),
     [
-        ("Running", "the run of shop.fraud:1 has not finished, so its gates are still pending"),
+        (
+            "Running",
+            "training run for shop.fraud:1 has not finished, so its gates are still pending",
+        ),
         (
             "Failed",
             "held by its gates: the training run ended before the gate results were recorded",
@@ -325,7 +328,7 @@ def test_why_tells_the_owner_and_the_operator(tondo: Tondo) -> None:
         spec = {"model": "f", "job": "train-1"}
         commands.ask("record_run", {"name": "r", "spec": spec, "status": status})
     said = tondo("why", "Run/r").out
-    assert "lake.paid has no rows\n    For the operator: its log: ray job logs train-1\n" in said
+    assert "lake.paid has no rows\n    For the operator: job log: ray job logs train-1\n" in said
 
 
 def _draft(made: int = 0, run: str = "") -> Any:

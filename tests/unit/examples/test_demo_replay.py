@@ -116,7 +116,7 @@ def test_the_year_ends() -> None:
     append([event(NEW_YEAR - HOUR)], world.logs, world.clock)
     assert period_after(world.logs, days=2).end == NEW_YEAR
     append([event(NEW_YEAR)], world.logs, world.clock)
-    with pytest.raises(BadInput, match="whole year"):
+    with pytest.raises(BadInput, match="already been replayed"):
         period_after(world.logs, days=2)
 
 

@@ -99,9 +99,9 @@ def test_what_has_no_certain_time_is_refused(raw: pa.Table) -> None:
     eastern = np.array(["America/New_York"], dtype=object)
     for local in ("2013-03-10T02:30", "2013-11-03T01:30"):
         minutes = np.array([local], dtype="M8[m]").astype(np.int64)
-        with pytest.raises(BadInput, match="exactly once"):
+        with pytest.raises(BadInput, match="ambiguous or does not exist"):
             prepare.utc_from_local(minutes, eastern)
-    with pytest.raises(BadInput, match="no time zone is known for"):
+    with pytest.raises(BadInput, match="time zone not found for"):
         prepare.flights_table(raw.slice(0, 10), {"EWR": "America/New_York"})
 
 

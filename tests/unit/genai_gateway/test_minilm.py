@@ -151,7 +151,7 @@ def test_other_files_are_refused(folder: Path, tmp_path: Path) -> None:
     (tmp_path / embedder.VOCABULARY).write_bytes(words)
     (got,) = embeddings({**CONFIG, "minilm_folder": str(tmp_path)}, {"input": "hello"})
     assert got.status == 502
-    assert f"{embedder.VOCABULARY} is damaged" in got.json()["error"]["message"]
+    assert f"{embedder.VOCABULARY} is corrupt" in got.json()["error"]["message"]
 
 
 def test_the_manual_tells_the_same_command() -> None:

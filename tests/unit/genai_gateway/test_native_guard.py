@@ -173,7 +173,7 @@ def test_what_is_refused_does_not_end_well(schema: str, size: int) -> None:
     secrets = {"step": "secrets", "action": "refuse", "on": ["output"]}
     got = streamed(schema, STREAMS[schema](size), secrets)
     assert b"AKIAI" not in got.body.replace(b'"', b"")
-    assert b"refuses AWS_KEY" in got.body
+    assert b"blocked AWS_KEY" in got.body
     for mark in (
         b"[DONE]",
         b"message_stop",

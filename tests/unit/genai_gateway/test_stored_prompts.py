@@ -209,7 +209,7 @@ def test_a_feature_store_that_is_away(tmp_path: Path, fault: str) -> None:
 
     away, given = run(work())
     assert away.status == 503, away.body
-    assert "features of late" in away.json()["error"]["message"]
+    assert "feature service late" in away.json()["error"]["message"]
     assert given.status == 200
 
 

@@ -42,7 +42,7 @@ def test_topics_are_refused_by_name() -> None:
     got = answers(gateway({}), *bodies)
     refused, passed = got[: len(REFUSED)], got[len(REFUSED) :]
     for answer, topic in zip(refused, REFUSED.values(), strict=True):
-        assert f"refuses {topic} (topics) in messages" in answer.json()["error"]["message"]
+        assert f"blocked {topic} (topics) in messages" in answer.json()["error"]["message"]
     assert [answer.status for answer in passed] == [200] * len(PASSED)
 
 
@@ -70,7 +70,7 @@ def test_a_topic_may_have_any_name() -> None:
     recorder = MetricsRecorder(meters)
     (got,) = answers(gateway(step), body, recorders=[recorder])
     recorder.flush()
-    assert "refuses law/tax" in got.json()["error"]["message"]
+    assert "blocked law/tax" in got.json()["error"]["message"]
     assert meters.total(FINDINGS, step="topics", kind="law/tax", action="refuse") == 1
 
 

@@ -159,9 +159,9 @@ def test_batches_that_queue_up_refuse_no_short_requests() -> None:
     def work() -> None:
         door.enter("bulk", 900_000).end(900 * MILLISECOND)
         door.enter("rest", 900_000).end(9 * MILLISECOND)
-        with pytest.raises(Overloaded, match="would be late"):
+        with pytest.raises(Overloaded, match="would miss its deadline"):
             list(map(door.enter, ["bulk"] * 99, [900_000] * 99))
-        with pytest.raises(Overloaded, match="refuses requests of tier 4"):
+        with pytest.raises(Overloaded, match="rejecting tier 4 requests"):
             door.enter("rest", 900_000)
         assert not any(door.refused(name) for name in tiers)
 

@@ -177,9 +177,9 @@ def test_texts_are_sent_as_texts_or_as_their_codes(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("datatype", "shape", "data", "says"),
     [
-        ("FP32", [1], [0], "'distance' has numbers, not strings"),
-        ("BYTES", [1], [3], "does not have 1 strings"),
-        ("BYTES", [2], ["far"], "does not have 2 strings"),
+        ("FP32", [1], [0], "'distance' must contain strings"),
+        ("BYTES", [1], [3], "must contain exactly 1 strings"),
+        ("BYTES", [2], ["far"], "must contain exactly 2 strings"),
         ("BYTES", [1, 2], ["far", "far"], "shape [1, 2]"),
     ],
 )
@@ -216,7 +216,7 @@ def test_a_model_of_texts_is_sent_the_texts(tmp_path: Path) -> None:
     assert status == 200, found
     assert [row[1] for row in found["outputs"][0]["data"]] == [3.0, 0.0]
     for given, says in (
-        ({**texts, "datatype": "FP32", "data": [1, 2]}, "'subject' has numbers, not strings"),
+        ({**texts, "datatype": "FP32", "data": [1, 2]}, "'subject' must contain strings"),
         ({**texts, "name": "features"}, "unknown input 'features'"),
     ):
         status, _, answer = replica.ask(INFER, {"inputs": [given]})

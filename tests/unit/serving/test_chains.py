@@ -91,7 +91,10 @@ def test_what_no_part_can_use_is_refused(replica: Any) -> None:
     """An unknown field, a row without an answer, and a part that is not served yet."""
     serve(replica, *({"name": n, "model": n, "when": {"dest": ["MIA"]}} for n in "ab"))
     status, _, problem = replica.ask(PATH, row(dest="BOS"))
-    assert (status, problem["detail"]) == (400, "a row matches no part of the chain")
+    assert (status, problem["detail"]) == (
+        400,
+        "a row does not match the conditions of any part of the chain",
+    )
     status, _, problem = replica.ask(PATH, row(colour="red"))
     assert (status, problem["detail"]) == (400, "unknown field 'colour'")
     two = {"name": "two", "model": "b", "reads": {"distance": "one"}}

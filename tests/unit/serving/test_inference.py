@@ -76,16 +76,16 @@ def test_a_refused_model_is_not_ready(replica: Any) -> None:
     ("inputs", "says"),
     [
         ([features([1, 2, 3])], "3 values"),
-        ([features([[1, 2], [3]])], "differ in length"),
+        ([features([[1, 2], [3]])], "rows of equal length"),
         ([features([1, 2, 3], (1, 3))], "shape [1, 3]"),
         ([features([], (0, 2))], "shape [0, 2]"),
         ([features([], (1 << 40, 1 << 40, 0))], "shape"),
-        ([features(["1", "2", "3", "4"])], "not numbers"),
-        ([features(["x" * 50_000, *[1] * 5_000])], "not numbers"),
+        ([features(["1", "2", "3", "4"])], "only numbers"),
+        ([features(["x" * 50_000, *[1] * 5_000])], "only numbers"),
         ([features([[1, 2, 3], [4, 5, 6]], (3, 2))], "[2, 3]"),
-        ([features([[[1, "2"]], [[3, 4]]])], "not numbers"),
-        ([features([1, 2, 3, {}])], "not numbers"),
-        ([features([1, 2, None, "4"])], "not numbers"),
+        ([features([[[1, "2"]], [[3, 4]]])], "only numbers"),
+        ([features([1, 2, 3, {}])], "only numbers"),
+        ([features([1, 2, None, "4"])], "only numbers"),
         ([features([1, 2, 3, 4], (-1, 2))], "shape"),
         ([features([1, 2, 3, 4], "2,2")], "shape"),
         ([features(None)], "must be a list"),
@@ -200,5 +200,5 @@ def test_bytes_that_belong_to_no_tensor_are_refused() -> None:
         read_tensor(head, RawBytes(memoryview(b"123")))
     left = RawBytes(memoryview(b"12345"))
     read_tensor(head, left)
-    with pytest.raises(BadInput, match="belong to no input"):
+    with pytest.raises(BadInput, match="unexpected bytes after the last tensor"):
         left.end()

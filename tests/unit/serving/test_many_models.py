@@ -272,7 +272,7 @@ def test_one_larger_than_all_memory_is_refused_alone(crowded: Crowded) -> None:
     """Nobody leaves for a model that finds no room even so; its clients are told what to do."""
     crowded.push(model("m0"), model("m1"), model("huge", size=BUDGET + 1))
     status, said = crowded.answer("huge")
-    assert (status, "no room" in said) == (503, True)
+    assert (status, "not enough memory" in said) == (503, True)
     assert crowded.cache.counts().models == 2
 
 

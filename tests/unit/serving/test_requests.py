@@ -121,5 +121,5 @@ def test_a_key_may_be_repeated_among_the_fields(rows: int) -> None:
         return shape.rows(read_request({"rows": [row] * rows}))
 
     assert read() == read(day=3) == [{"day": 3}] * rows
-    with pytest.raises(BadInput, match="one value as an entity key and another"):
+    with pytest.raises(BadInput, match="conflicting values as an entity key and as a request"):
         read(day=4)

@@ -112,7 +112,7 @@ def test_typed_contents_are_answered_in_kind(address: str) -> None:
 @pytest.mark.parametrize(
     ("model", "rows", "key", "code", "says"),
     [
-        ("late", ROWS, "Bearer other", "UNAUTHENTICATED", "An owner of the project"),
+        ("late", ROWS, "Bearer other", "UNAUTHENTICATED", "A project owner"),
         ("lat", ROWS, "Bearer mine", "NOT_FOUND", "Did you mean late"),
         ("lat", ROWS, "Bearer limited", "NOT_FOUND", "is not served. Check .* status$"),
         ("l" * 100_000, ROWS, "Bearer mine", "NOT_FOUND", "llll"),

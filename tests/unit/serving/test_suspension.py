@@ -103,5 +103,5 @@ def test_only_a_repeat_offender_among_several_callers_is_isolated() -> None:
 def test_lists_of_the_wrong_shape_are_the_clients_mistake(shape: tuple[int, ...]) -> None:
     """They never reach the model's code."""
     tensors = {"n": Tensor("n", "FP64", np.zeros(2)), "v": Tensor("v", "FP64", np.zeros(shape))}
-    with pytest.raises(BadInput, match="'v' has the shape"):
+    with pytest.raises(BadInput, match="'v' has invalid shape"):
         values_of(tensors, {"n": "number", "v": "list"})

@@ -62,18 +62,21 @@ def test_a_client_may_bring_the_features(replica: Any) -> None:
     assert first == 2.5
     assert second != second
     status, problem = ask(replica, pa.table({"delay": ["1"], "distance": [2]}), INFER)
-    assert (status, problem["detail"]) == (400, "input 'delay' has strings (BYTES), not numbers")
+    assert (status, problem["detail"]) == (
+        400,
+        "input 'delay' must contain numbers, not strings (BYTES)",
+    )
 
 
 @pytest.mark.parametrize(
     ("changed", "status", "says"),
     [
         ({"hour": None}, 400, "'hour' is missing"),
-        ({"hour": [18.0, 3.0]}, 400, "'hour' is of type float"),
-        ({"hour": ["18", "3"]}, 400, "'hour' is of type str"),
+        ({"hour": [18.0, 3.0]}, 400, "'hour' has the wrong type: float"),
+        ({"hour": ["18", "3"]}, 400, "'hour' has the wrong type: str"),
         ({"hour": pa.array([1 << 63, 3], pa.uint64())}, 400, "'hour'"),
         ({"ours": [18, 3]}, 400, "unknown column 'ours'"),
-        ({"hour": pa.array([b"18", b"3"])}, 400, "has no type for Arrow's binary"),
+        ({"hour": pa.array([b"18", b"3"])}, 400, "unsupported Arrow type binary"),
         ({name: pa.array([], pa.array(values).type) for name, values in ROWS.items()}, 400, "rows"),
         ({name: [*values] * 5001 for name, values in ROWS.items()}, 413, "10002 rows"),
     ],
@@ -100,7 +103,7 @@ def test_nothing_small_becomes_large(replica: Any, packed: str) -> None:
     status, problem = ask(replica, pa.table({**many, "carrier": long}))
     assert (status, problem["detail"]) == (
         413,
-        "the strings in column 'carrier' take 100,000,000 bytes",
+        "the strings in column 'carrier' are too large: 100,000,000 bytes",
     )
 
 

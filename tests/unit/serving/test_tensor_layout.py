@@ -38,7 +38,7 @@ def test_names_win_over_positions(seed):
     ("parameters", "message"),
     [
         ({"columns": ["amount", "city", "height"]}, "the model reads amount, city, age"),
-        ({"columns": ["amount", "city", "city"]}, "the model reads"),
+        ({"columns": ["amount", "city", "city"]}, "the model expects"),
         ({"columns": "amount,city,age"}, "must be a list of strings"),
         ({"categories": {"age": ["young"]}}, r"categorical columns \(city\)"),
         ({"categories": {"city": ["Oslo"]}}, "1 is not a valid category code"),

@@ -45,4 +45,4 @@ def test_a_small_target_that_is_worse_than_a_constant_is_named():
     scores, means = labels * (-1, 0.9), labels.mean(axis=0)
     [remark] = weak_target_remarks(("small", "large"), labels, scores, "a constant", means)
     assert "target small" in remark
-    assert f"against {labels[:, 0].std():.4g} for a constant" in remark
+    assert f"versus {labels[:, 0].std():.4g} for a constant" in remark

@@ -125,7 +125,7 @@ def test_an_end_without_a_zone_is_refused() -> None:
     for value in ("2013-04-01T00:00:00", datetime(2013, 4, 1)):  # noqa: DTZ001
         with pytest.raises(TondoError, match="has no time zone") as caught:
             flights_model().with_settings({"train_until": value})
-        assert caught.value.hint == "Write 2013-04-01T00:00:00Z if it is UTC."
+        assert caught.value.hint == "For UTC, use 2013-04-01T00:00:00Z."
 
 
 def flights_table() -> pa.Table:

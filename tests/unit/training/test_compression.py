@@ -99,7 +99,7 @@ def test_a_student_is_small_and_fast(context: RunContext, found: Mapping[str, Va
     assert len(lesson.label) == ROWS * 6 // 10 + 500
     assert choose(list(found.values()), LIMIT) == (
         student,
-        "student is the cheapest within 0.01 of the original's auc",
+        "student is the cheapest variant within 0.01 of the original's auc",
     )
 
 

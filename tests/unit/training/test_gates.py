@@ -123,13 +123,13 @@ def test_noise_does_not_pass_on_f1() -> None:
     """Noise spreads its guesses over the classes, which gives a better F1 than any constant."""
     passed = sum(checked("classes", "f1", 0.0, 1.0, seed) == ConstantCheck() for seed in range(40))
     assert passed <= 4
-    assert "the 0.3333 of random guessing" in checked("classes", "f1", 0.0, 0.0, 0).problem
+    assert "random guessing (0.3333)" in checked("classes", "f1", 0.0, 0.0, 0).problem
 
 
 @pytest.mark.parametrize(
     ("metric", "now", "recorded", "words"),
     [
-        ("auc", 0.2, 0.8, "0.2000 on these test rows, but 0.8000 on its own"),
+        ("auc", 0.2, 0.8, "0.2000 on these test rows, but was 0.8000 on its own"),
         ("auc", 0.6, 0.9, "but 0.9000"),
         ("auc", 0.3, None, "worse than chance"),
         ("rmse", 9.0, 2.0, "but 2.0000"),
@@ -206,7 +206,7 @@ def test_only_gates_with_a_margin_allow_a_loss() -> None:
     ours, theirs = {"auc": 0.79}, {"auc": 0.8}
     assert isinstance(decide(ours, theirs, Gates(), "auc"), Hold)
     allowed = decide(ours, theirs, Gates(), "auc", margin=lambda metric: 0.02)
-    assert (type(allowed), "may be chance" in allowed.why) == (Promote, True)
+    assert (type(allowed), "not significant" in allowed.why) == (Promote, True)
     assert isinstance(decide(ours, theirs, Gates(), "auc", margin=lambda metric: 0.005), Hold)
     limited = decide(ours, theirs, Gates(), "auc", most_lost=0.001, margin=lambda metric: 0.02)
     assert isinstance(limited, Hold)
@@ -355,7 +355,7 @@ def test_a_useless_version_is_held_without_a_champion(tmp_path: Path) -> None:
     """Trees that never split make the same prediction for every row."""
     model = flights_model(rounds=2, parameters={"gamma": 1e9})
     decision = trained(tmp_path, Family(tmp_path).frame, model).decision
-    assert decision == Hold("auc 0.5000 is no better than the 0.5000 of a constant prediction")
+    assert decision == Hold("auc 0.5000 is no better than a constant prediction (0.5000)")
 
 
 @pytest.mark.thorough
@@ -365,7 +365,7 @@ def test_another_seed_is_no_reason_to_hold_a_version(tmp_path: Path) -> None:
     champion, learned = family.champion(model)
     results = [family.challenge(replace(model, seed=n), champion, learned) for n in range(1, 7)]
     assert {type(result.decision) for result in results} == {Promote}
-    seed = next(n for n, each in enumerate(results, 1) if "may be chance" in each.decision.why)
+    seed = next(n for n, each in enumerate(results, 1) if "not significant" in each.decision.why)
     strict = family.challenge(replace(model, seed=seed, gates=Gates()), champion, learned)
     assert isinstance(strict.decision, Hold)
 
@@ -385,7 +385,7 @@ def test_a_run_reports_biased_probabilities_and_a_new_tensor_layout(tmp_path):
     reordered = dict(reversed(columns.items()))
     weighted = flights_model(columns=reordered, parameters={"scale_pos_weight": 30, "eta": 0.5})
     remarks = " ".join(family.challenge(weighted, champion, learned).remarks)
-    for text in ("Its probabilities average", "/v2 clients"):
+    for text in ("predicted probabilities average", "/v2 clients"):
         assert text in remarks
         assert text not in " ".join(champion.remarks)
 
@@ -407,5 +407,5 @@ def test_a_few_decisive_test_rows_are_pointed_out():
     labels = np.random.default_rng(0).normal(size=2_000)
     assert not [*decisive_row_remarks("value", labels)]
     assert not [*decisive_row_remarks("probability", labels > 2)]
-    assert "only 2 of" in next(decisive_row_remarks("probability", np.arange(2_000) < 2))
-    assert "causes 100%" in next(decisive_row_remarks("value", np.append(labels, 999)))
+    assert "only 2 test row" in next(decisive_row_remarks("probability", np.arange(2_000) < 2))
+    assert "accounts for 100%" in next(decisive_row_remarks("value", np.append(labels, 999)))

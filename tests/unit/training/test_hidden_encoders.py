@@ -38,7 +38,7 @@ def test_the_hint_gives_the_answers_of_the_library(tmp_path, field, spell):
     model = opaque_model(rows.map(spell))
     case = case_of(model, tmp_path / "m.joblib", [field], "value")
     context, dataset, options = prepared(case, tmp_path)
-    with pytest.raises(BadInput, match="recognizes them in a different format") as refused:
+    with pytest.raises(BadInput, match="expects a different format") as refused:
         import_pickle_in_process(case.file, dataset, options)
 
     columns = eval(refused.value.hint.partition("columns=")[2], {"col": col, "when": when})

@@ -59,7 +59,7 @@ def test_merged_values_are_not_called_the_same(tmp_path: Path) -> None:
     with tried_here():
         remarks = runner.run(flights_model(1_000, rounds=2), "run").remarks
     (remark,) = [each for each in remarks if "leg:distance" in each]
-    assert "30 values become 1" in remark
+    assert "30 distinct values collapse to 1" in remark
 
 
 @pytest.mark.parametrize(("minutes", "earlier"), [(None, 0), (799, 0), (849, 50), (2_000, 200)])
@@ -79,5 +79,5 @@ def test_an_import_that_may_know_the_test_rows_is_held(
         imported = replace(model, parameters=about, train=lambda context, dataset: own.fitted)
         result = runner.run(imported, "imported")
     assert isinstance(result.decision, Promote) == (not earlier)
-    assert (f"{earlier} of 200 are not later" in result.decision.why) == bool(earlier)
+    assert (f"{earlier} of 200 are at or before" in result.decision.why) == bool(earlier)
     assert any("--learned-until" in each for each in result.remarks) == (minutes is None)

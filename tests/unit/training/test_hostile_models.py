@@ -185,10 +185,10 @@ def test_damaged_arrays_are_refused_or_harmless(
         (network()[:-5], "truncated"),
         (network("os.system"), "not installed"),
         (network(columns=9), "expects 9 columns"),
-        (network(hidden=[1 << 40]), "do not fit"),
-        (network(hidden=[8, 8]), "do not fit"),
-        (network(shell="rm"), "do not fit"),
-        (bytes(save({"w": torch.zeros(3)})), "does not name the module"),
+        (network(hidden=[1 << 40]), "do not match the module"),
+        (network(hidden=[8, 8]), "do not match the module"),
+        (network(shell="rm"), "do not match the module"),
+        (bytes(save({"w": torch.zeros(3)})), "does not specify a module"),
     ],
 )
 def test_a_hostile_network_is_refused(tmp_path: Path, content: bytes, why: str) -> None:
@@ -221,7 +221,7 @@ def test_what_is_taken_in_was_tried(tmp_path: Path) -> None:
         (".onnx", whole_graph(opset=99), "onnx could not load the model: ONNX Runtime only *guar"),
         pytest.param(
             *(".safetensors", network(hidden=[9])),
-            "torch could not load the model: its tensors do not",
+            "torch could not load the model: the saved tensors do not",
             marks=pytest.mark.thorough,
         ),
     ],
@@ -246,7 +246,7 @@ def test_a_child_answers_with_nothing_but_its_answer(
     assert ask_child("noisy:work", "b'the answer'") == b"the answer"
     with pytest.raises(DamagedData, match=r"^division by zero$"):
         ask_child("noisy:work", "1 / 0")
-    with pytest.raises(DamagedData, match=r"^its process exited with status 7$"):
+    with pytest.raises(DamagedData, match=r"^the subprocess exited with status 7$"):
         ask_child("noisy:work", "os._exit(7)")
 
 
@@ -257,7 +257,7 @@ def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes
     with pytest.raises(DamagedData, match="was rejected") as refused:
         ingest_model_file(written(tmp_path, *greedy), ImportSpec(COLUMNS))
     assert refused.value.hint
-    with pytest.raises(DamagedData, match=r"crashed its process \(signal 11\)"):
+    with pytest.raises(DamagedData, match=r"subprocess crashed \(signal 11\)"):
         ask_child("builtins:exec", "import os; os.kill(os.getpid(), 11)")
     with pytest.raises(DamagedData, match="did not finish within 1 s"):
         ask_child("builtins:exec", "import threading; threading.Event().wait()", timeout=1.0)

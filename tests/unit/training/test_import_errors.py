@@ -117,7 +117,9 @@ def test_a_request_with_an_unseen_category_gets_the_reason(tmp_path: Path) -> No
     """But not the value, which could be a stored feature."""
     model = make_pipeline(OneHotEncoder(), Ridge()).fit(OWN[["town"]], OWN.price)
     package = imported(case_of(model, tmp_path / "m.joblib", ["town"], "value"), tmp_path)
-    with pytest.raises(AssertionError, match="a category that it was not fitted on") as response:
+    with pytest.raises(
+        AssertionError, match="a category that was not seen in training"
+    ) as response:
         over_http(package, [{"town": "Atlantis"}])
     assert "Atlantis" not in str(response.value)
 
@@ -223,4 +225,4 @@ def test_an_encoder_that_knows_none_of_the_texts_is_reported(tmp_path: Path) -> 
     """It would ignore the whole column."""
     model = make_pipeline(OneHotEncoder(handle_unknown="ignore"), Ridge())
     model.fit(pd.DataFrame({"zone": ["zone 30", "zone 7"]}), [1, 2])
-    assert "100% of the values of zone" in import_remark(model, tmp_path, ["zone"])
+    assert "100% of the values in zone" in import_remark(model, tmp_path, ["zone"])

@@ -99,7 +99,7 @@ def test_a_folder_of_mlflow_names_its_file(tmp_path: Path) -> None:
     with ZipFile(pack_mlflow_model(folder, scratch)) as packed:
         assert packed.namelist() == ["MLmodel"]
     described.write_text("flavors:\n  spark: {}\n")
-    with pytest.raises(BadInput, match="cannot call: spark"):
+    with pytest.raises(BadInput, match="flavor; found: spark"):
         pack_mlflow_model(folder, scratch)
     described.write_text("flavors:\n  onnx: {data: ../model.onnx}\n")
     with pytest.raises(DamagedData, match="outside of its folder"):

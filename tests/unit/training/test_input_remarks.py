@@ -90,7 +90,7 @@ def test_unknown_categories_are_reported(tmp_path: Path, suffix: str, prefix: st
     else:
         model = trees(suffix, rows.astype("category"))
     remark = remark_of(model, tmp_path / f"m{suffix}", ["zone"])
-    assert remark.count("not among its categories") == bool(prefix)
+    assert remark.count("not among the model's categories") == bool(prefix)
 
 
 def test_a_single_input_of_another_name_is_reported(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ def test_a_single_input_of_another_name_is_reported(tmp_path: Path) -> None:
     remark = remark_of(weighted_sum({"cost": "float32"}), tmp_path / "m.onnx", ["price"])
     assert "no column cost, so form__price is used for that input" in remark
     _, dataset, _ = prepared(case_of(b"", tmp_path / "m.pkl", FIELDS, "value"), tmp_path)
-    with pytest.raises(BadInput, match="reads price, but the family's only column is form__items"):
+    with pytest.raises(BadInput, match="input price, but the family's only column is form__items"):
         position_warning(dataset.plan, dataset.columns[:1], "price")
 
 
@@ -168,7 +168,7 @@ def test_a_single_category_in_another_case_is_reported(tmp_path: Path) -> None:
     """As after cleaning some values in a notebook."""
     rarest = OWN.zone.value_counts().index[-1]
     rows = OWN[["zone"]].replace(rarest, f"{rarest.swapcase()} ").astype("category")
-    assert "not among its categories" in remark_of(
+    assert "not among the model's categories" in remark_of(
         trees(".txt", rows), tmp_path / "m.txt", ["zone"]
     )
 

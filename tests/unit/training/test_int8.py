@@ -59,5 +59,5 @@ def test_a_large_network_keeps_its_scores(
 
 def test_a_small_network_stays_as_it_is() -> None:
     """It would only become slower."""
-    with pytest.raises(BadInput, match="no layer of the network has 1,048,576 weights"):
+    with pytest.raises(BadInput, match="requires a layer with at least 1,048,576 weights"):
         quantize_network(made("mlp", {"columns": 8, "hidden": [64, 32]}))

@@ -102,7 +102,7 @@ def test_a_test_period_of_one_class_is_said() -> None:
     empty |= {"cached": [], "remarks": [], "page": ""}
     lines = train_text({**done, **empty, "baselines": {"other": None}}).splitlines()
     assert lines[0] == "shop.fraud:2  auc -"
-    assert lines[1].endswith("the test period has labels of one class only")
+    assert lines[1].endswith("the test period contains only one class")
 
 
 def test_an_objective_and_an_answer_that_differ_are_refused_when_defined() -> None:

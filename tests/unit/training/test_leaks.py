@@ -45,7 +45,7 @@ def test_a_planted_leak_is_found(name: str) -> None:
 def test_an_id_that_grows_with_the_outcome_is_found() -> None:
     """As in a table that was put together class by class; in another order it says nothing."""
     ids, outcome = np.arange(ROWS, dtype=float), np.sort(HAPPENED)[:, None].astype(float)
-    assert "differs in every row" in describe_leak(
+    assert "looks like a unique ID" in describe_leak(
         "id", ids, outcome + 0.5 * RANDOM.random((ROWS, 1)), is_id=True
     )
     assert describe_leak("id", ids, HAPPENED[:, None].astype(float), is_id=True) == ""

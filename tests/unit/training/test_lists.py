@@ -151,5 +151,5 @@ def test_a_model_from_elsewhere_can_read_lists(tmp_path: Path) -> None:
     result = run(tmp_path, frame, LocalTrainer(), columns=numbers, train=train)
     assert result.version.primary is not None
     assert result.version.primary > 0.9
-    with pytest.raises(BadInput, match="reads 7 columns, not the 6 of the family"):
+    with pytest.raises(BadInput, match="reads 7 columns, but the family has 6"):
         run(tmp_path / "b", frame_of(tmp_path, 2), LocalTrainer(), columns=numbers, train=train)

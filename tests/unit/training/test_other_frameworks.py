@@ -162,7 +162,7 @@ def test_a_network_that_diverges_says_why(job: TrainingJob, tmp_path: Path) -> N
     wild = replace(job, train=train, columns=names, parameters={"learning_rate": 1e30})
     with pytest.raises(TrainingError, match="diverged in epoch 1") as caught:
         TorchTrainer().fit(wild, silent)
-    assert "Lower learning_rate. distance have values" in caught.value.hint
+    assert "Lower learning_rate. Some values of distance are" in caught.value.hint
 
 
 @pytest.mark.parametrize("items", [(), (0, 4)], ids=["layers", "towers"])

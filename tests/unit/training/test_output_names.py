@@ -116,7 +116,7 @@ def test_onnx_serves_the_named_output_or_asks(tmp_path: Path) -> None:
         )
         (expected,) = onnxruntime.InferenceSession(content).run([name], {"x": rows})
         assert scores(fitted, VALUE, rows, tmp_path).tolist() == expected.ravel().tolist()
-        assert f"it serves the output {name}" in fitted.remark
+        assert f"serving model output {name}" in fitted.remark
 
 
 def test_a_chosen_column_of_a_classifier_is_served_as_it_is(tmp_path: Path) -> None:

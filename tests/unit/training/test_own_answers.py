@@ -112,7 +112,7 @@ def test_registered_versions_keep_reading_other_names_by_position() -> None:
         return model.predict(np.ones((1, 1)), {}).tolist()
 
     assert ask(0, 1, 2) == ask("S", "L", "M") == [[3, 1, 2]]
-    with pytest.raises(ValueError, match="give them these names"):
+    with pytest.raises(ValueError, match="rename the columns"):
         ask("small", "L", "M")
 
 

@@ -116,7 +116,7 @@ def test_a_hostile_native_file_is_refused_before_its_library_sees_it(tmp_path: P
     package = make_package(tmp_path / "package", {"booster": "dart"})
     assert package.manifest.parity.served == "xgboost"
     (package.path / "model.ubj").write_bytes(b"{L" + (1 << 28).to_bytes(8, "big"))
-    with pytest.raises(DamagedData, match=r"failed its validation: it is truncated"):
+    with pytest.raises(DamagedData, match=r"failed its validation: the file is truncated"):
         validate_in_child(package.path, tree_digest(package.path))
 
 
@@ -253,4 +253,4 @@ def test_a_manifest_records_the_time_zone_database(
     data = replace(package.manifest, columns=(column,)).data()
     assert data["tzdata"] == DATABASE_VERSION
     assert manifest_of(data | {"tzdata": "1999a"}).data()["tzdata"] == "1999a"
-    assert "trained with the time zone database 1999a" in caplog.text
+    assert "trained with time zone database 1999a" in caplog.text

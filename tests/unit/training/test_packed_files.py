@@ -27,7 +27,7 @@ def test_a_relative_path_has_one_meaning_or_is_refused(tmp_path, monkeypatch, in
     monkeypatch.chdir(tmp_path)
     contents = {in_project, here} - {None}
     if len(contents) != 1:
-        with pytest.raises(BadInput, match="which differ" if contents else "were not found at"):
+        with pytest.raises(BadInput, match="is ambiguous" if contents else "were not found at"):
             pack(FILES, tmp_path / "shop")
         return
     files, _ = pack(FILES, tmp_path / "shop")

@@ -65,11 +65,11 @@ def test_a_project_with_a_misspelt_parameter_is_not_applied(shop: Path) -> None:
     [
         ("lightgbm", {"num_leafs": 7}, "LightGBM has no parameter num_leafs"),
         pytest.param("lightgbm", {"num_leaves": 1}, "num_leaves", marks=pytest.mark.thorough),
-        ("torch", {"hiden": [8]}, "no parameter 'hiden'"),
-        ("torch", {"hidden": [8, 0]}, "hidden=[8, 0] is not a list of positive integers"),
-        ("torch", {"batch_size": 0.5}, "batch_size=0.5 is not a positive integer"),
-        ("torch", {"learning_rate": "fast"}, "learning_rate='fast' is not a non-negative number"),
-        ("torch", {"items": "leg"}, "items='leg' is not a list of names"),
+        ("torch", {"hiden": [8]}, "unknown neural network parameter 'hiden'"),
+        ("torch", {"hidden": [8, 0]}, "hidden=[8, 0] must be a list of positive integers"),
+        ("torch", {"batch_size": 0.5}, "batch_size=0.5 must be a positive integer"),
+        ("torch", {"learning_rate": "fast"}, "learning_rate='fast' must be a non-negative number"),
+        ("torch", {"items": "leg"}, "items='leg' must be a list of names"),
         ("torch", {"vector": 8}, "the vector parameter requires a two-tower model"),
         (
             "torch",

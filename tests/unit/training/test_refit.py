@@ -61,7 +61,7 @@ def test_the_constant_has_the_same_rows_and_weights(tmp_path, refit, half_life):
     assert isinstance(result.decision, Hold)
     weights = 0.5 ** (AGE[:800] / 60)
     best = np.average(LABELS[:800], weights=weights) if refit else LABELS[600:800].mean()
-    assert f"than the {np.sqrt(np.mean((LABELS[800:] - best) ** 2)):.4f} of" in result.decision.why
+    assert f"prediction ({np.sqrt(np.mean((LABELS[800:] - best) ** 2)):.4f})" in result.decision.why
 
 
 def test_the_lineage_restores_both_settings(tmp_path):
@@ -92,7 +92,7 @@ def test_a_refitted_model_cannot_pass_on_the_rows_that_it_has_learned(tmp_path):
         with tried_here():
             decisions.append(runner.run(model, f"run-{seed}").decision)
     assert all(isinstance(decision, Hold) for decision in decisions)
-    assert any("may be chance" in decision.why for decision in decisions)
+    assert any("not significantly better" in decision.why for decision in decisions)
 
 
 def test_weights_stay_with_their_rows_in_each_shard(tmp_path):

@@ -80,7 +80,10 @@ def test_the_labels_of_bins_are_not_matched_with_a_flag(tmp_path: Path) -> None:
     rows = pd.DataFrame({"price": pd.cut(prices, 4, labels=range(4)), FLAG: prices % 0.1 > 0.05})
     model = lightgbm.LGBMRegressor(verbose=-1, n_estimators=5, n_jobs=1).fit(rows, prices)
     _, dataset, options = prepared(case, tmp_path)
-    assert "price are not among its categories" in import_estimator(model, dataset, options).remark
+    assert (
+        "price are not among the model's categories"
+        in import_estimator(model, dataset, options).remark
+    )
 
 
 def test_drift_is_reported_although_the_model_fails(tmp_path: Path) -> None:

@@ -83,7 +83,7 @@ def test_a_split_without_rows_is_refused(wrong: Callable[[], object]) -> None:
     ("label", "what"),
     [
         ([1.0] * 100, "all 60 training rows have the label 1"),
-        ([0.0, np.inf] * 50, "30 labels of the train rows are infinite"),
+        ([0.0, np.inf] * 50, "30 labels in the train split are infinite"),
     ],
 )
 def test_rows_that_teach_nothing_are_refused(label: list[float], what: str) -> None:

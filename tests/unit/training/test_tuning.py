@@ -114,11 +114,11 @@ def test_searches_of_earlier_releases(job: TrainingJob, tmp_path: Path) -> None:
     [
         ("max_depth=8..2", "is an empty range"),
         ("max_depth=2..x", "is not a range"),
-        ("eta=0..1:log", "cannot start a log scale at 0"),
+        ("eta=0..1:log", "a log scale cannot start at 0"),
         ("eta=0.1..1:lgo", "is not a range"),
         ("eta=0.1..inf", "is not a range"),
         ("rounds=0.5..9", "is not an integer range"),
-        ("hidden=[1,2", "cannot read"),
+        ("hidden=[1,2", "invalid search space"),
     ],
 )
 def test_impossible_ranges_are_refused(text: str, what: str) -> None:

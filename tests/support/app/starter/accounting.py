@@ -33,7 +33,7 @@ def check_accounting(files: Path, project: Path, said: str) -> None:
         if "target" not in rows:
             assert re.search(rf"Linked: \S+={table}\..*--link", said), said
         elif unlabeled := rows.target.isna().sum():
-            assert f"{len(rows):,} rows of {table}: {unlabeled} without target" in said, said
+            assert f"{len(rows):,} rows in {table}: {unlabeled} without target" in said, said
         for number, header in enumerate(rows, 1):
             name = header.lower().replace(" ", "_")
             if header.startswith("Unnamed:"):

@@ -73,7 +73,7 @@ def test_people_sign_in_once(tondo: Any, provider: IdentityProvider, home: Path)
     assert provider.asked[-1] == "/revoke"
     with pytest.raises(Unauthorized, match="you are not signed in"):
         bearer(url)
-    assert tondo("logout").out == "You are not signed in anywhere.\n"
+    assert tondo("logout").out == "You are not signed in to any platform.\n"
     ran = tondo("logout", url)
     assert (ran.code, ran.out) == (1, "")
     assert "signed in to no platform" in ran.err
@@ -228,14 +228,14 @@ def test_a_page_can_be_opened_by_hand(provider: IdentityProvider) -> None:
     ("page", "said"),
     [
         ((404, {"detail": "no single sign-on here", "hint": "Use an API key."}), "sign-on here"),
-        ((404, {}), "has no single sign-on"),
+        ((404, {}), "single sign-on is not enabled"),
         ((200, {}), "valid sign-on settings"),
         ((200, {"issuer": 1, "clientId": 2, "scopes": 3}), "valid sign-on settings"),
         (
             (500, {"issuer": "https://a.test", "clientId": "b", "scopes": "c"}),
             "valid sign-on settings",
         ),
-        ((200, {"issuer": "http://a.test", "clientId": "b", "scopes": "c"}), "not https"),
+        ((200, {"issuer": "http://a.test", "clientId": "b", "scopes": "c"}), "must use https"),
     ],
     ids=str,
 )

@@ -296,7 +296,7 @@ def test_the_platform_says_what_to_sign_in_to(provider: IdentityProvider) -> Non
     assert told["issuer"] == provider.issuer
     assert told["clientId"] == CLIENT
     assert "openid" in told["scopes"].split()
-    with pytest.raises(NotFound, match="no single sign-on"):
+    with pytest.raises(NotFound, match="single sign-on is not enabled"):
         sign_on_info(load_settings(None, {}).sign_on)
 
 
@@ -333,7 +333,7 @@ def test_groups_left_out_of_a_token_are_reported(
         monkeypatch.setenv(f"TONDO_SIGN_ON_{name}", value)
     callers = Callers(open_platform())
     assert not callers.by_sign_on(f"Bearer {provider.token()}").roles
-    with pytest.raises(Unauthorized, match=r"for ann.* omits their groups"):
+    with pytest.raises(Unauthorized, match=r"to ann.* omits the user's groups"):
         callers.by_sign_on(f"Bearer {provider.token(**overage)}")
     assert callers.by_sign_on(f"Bearer {provider.token(email=operator, **overage)}").roles
-    assert f"for {operator} omits their groups" in caplog.text
+    assert f"to {operator}: the token omits the user's groups" in caplog.text

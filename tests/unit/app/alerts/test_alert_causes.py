@@ -77,7 +77,7 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
     assert budgets(Counts(100_000, 100), Counts(1_000_000, 500)) == {}
     burning = budgets(Counts(98_000, 2_000), Counts(998_000, 2_000))
     assert burning.keys() == {"budget", "spent"}
-    assert "20 times as many as the SLO of 0.999 allows" in burning["budget"]
+    assert "20 times the rate that the SLO of 0.999 allows" in burning["budget"]
     assert budgets(Counts(), Counts(998_000, 2_000)).keys() == {"spent"}, "after a quiet hour"
     assert budgets(Counts(1_000, 0, late=200), Counts(1_000)) == {
         "late": "20% of 1,000 responses in the last hour took longer than the SLO of 50 ms"
@@ -398,7 +398,8 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
     assert shown() == [f"{CHECKS}: could not check free disk space: it timed out"]
     assert shown(is_operator=False) == [
         f"{CHECKS}: some checks have no result, so alerts may be missing",
-        "Platform/online-store: the online store is not responding, so predictions lack features",
+        "Platform/online-store: the online store is not responding, "
+        "so predictions are missing features",
     ]
 
 

@@ -309,7 +309,9 @@ def test_mail_keeps_plus_signs_line_breaks_and_accents(on_call):
     assert "größe failed:" in mail.get_content()
     assert mail["Date"]
     assert mail["Message-ID"]
-    assert on_call.states() == ["rejected: mail 127.0.0.1: the server refused nobody@example.com"]
+    assert on_call.states() == [
+        "rejected: mail 127.0.0.1: the mail server refused nobody@example.com"
+    ]
 
 
 @pytest.mark.parametrize("refused", ["nobody", "busy"])

@@ -159,6 +159,6 @@ def test_a_check_that_hangs_times_out_and_is_retried() -> None:
         Unknown(why=NO_RESULT_YET),
         1,
         1,
-        Unknown(why="it did not finish within 1min"),
+        Unknown(why="the check did not finish within 1min"),
         3,
     ]

@@ -252,7 +252,7 @@ def test_nobody_changes_what_is_of_others(client: TestClient, key: Key, platform
     assert (
         client.post("/api/v1/apply", json=everything, headers=key("owner", "shop"))
         .json()["detail"]
-        .startswith("project shop is listed in whole")
+        .startswith("project shop is listed in the `whole` field")
     )
     assert changes(platform, "Deployment/fraud")[-1]["action"] == "create"
 

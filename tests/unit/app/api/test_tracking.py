@@ -74,7 +74,7 @@ def test_others_are_refused_as_mlflow_refuses(ask: Any, tondo: Any) -> None:
     status, problem = ask("runs/search", "owner", "shop", "bank")
     assert (status, problem["message"].partition(". ")[2]) == (
         400,
-        "Set MLFLOW_WORKSPACE to one of them: bank, shop.",
+        "Set MLFLOW_WORKSPACE to one of these projects: bank, shop.",
     )
     status, problem = ask("gateway/secrets/list", "operator")
     assert (status, problem["error_code"]) == (404, "ENDPOINT_NOT_FOUND")

@@ -10,7 +10,7 @@ from tondo.app.api.tracking.on_ray import await_running
 def test_waiting_ends_with_a_start_a_failure_or_the_timeout() -> None:
     """A server that finds no room in the cluster stays in the state DEPLOYING."""
     await_running(iter([{}, {"status": "RUNNING"}]).__next__, 60)
-    with pytest.raises(RuntimeError, match="not running after 0 s"):
+    with pytest.raises(RuntimeError, match="did not start within 0 s"):
         await_running(lambda: {"status": "DEPLOYING"}, 0)
     failed = {"status": "DEPLOY_FAILED", "deployments": {"Tracking": {"message": "no mlflow"}}}
     with pytest.raises(RuntimeError, match="no mlflow"):

@@ -67,7 +67,7 @@ def test_an_altered_audit_is_found(platform: Platform, tondo: Tondo) -> None:
     (gateway / "1-a.jsonl").write_text('{"hash":"0","record":{}}\n')
     checked = tondo("audit", "verify")
     assert checked.code == 1
-    assert "the audit log ends after entry 7 of 8" in checked.out
+    assert "the audit log is truncated after entry 7 of 8" in checked.out
     assert "the audit log was changed at line 1" in checked.out
     assert "the audit log was altered" in checked.err
 

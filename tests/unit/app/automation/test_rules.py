@@ -56,7 +56,7 @@ def test_a_better_version_is_promoted(bench: Ruled) -> None:
         champions.append(bench.champion)
     assert champions == [1, 1, 3, 3]
     done, _, warning = bench.why("Acted").partition("; warning: ")
-    assert done == f"promote: {FAMILY}:3: it is now champion"
+    assert done == f"promote: {FAMILY}:3: the version is now champion"
     assert f"was never compared with {FAMILY}:1" in warning
     assert "metrics.auc is missing, champion.metrics.auc is 0.75" in bench.why("Waited")
     move = bench.gallery.history(FAMILY)[-1]
@@ -168,7 +168,7 @@ def test_nothing_is_lost_while_the_platform_is_down(bench: Ruled) -> None:
     bench.rule(when="version", then="promote")
     bench.restart()
     assert not bench.look()
-    assert bench.why("Waited") == "version: no matching event has happened yet"
+    assert bench.why("Waited") == "version: no matching event has occurred yet"
     bench.register(champion=False, auc=0.8)
     bench.restart()
     assert bench.look()
@@ -256,7 +256,7 @@ def test_what_a_rule_names_should_exist(bench: Ruled, tmp_path: Path) -> None:
         "14:8: Rule/r2 references ModelFamily/shops.*, which does not exist. "
         "Known names: shop.fraud.",
         "19:8: Rule/r3 references Monitor/shop.*, which does not exist. Known names: none.",
-        "24:38: Rule/r4: no version has 'acu'. Did you mean auc?",
+        "24:38: Rule/r4: unknown version attribute 'acu'. Did you mean auc?",
         "29:38: Rule/r5: 'depth' is not a metric. Known metrics: auc.",
         "29:38: Rule/r5: 'version' is not a metric. Known metrics: auc.",
     ]
@@ -290,7 +290,7 @@ def test_a_rule_keeps_within_its_limits(bench: Ruled) -> None:
     bench.rule(when="version", then="retrain", cool_down=0, dry_run=True)
     bench.register()
     assert not bench.look()
-    assert bench.why("Waited").endswith("it would retrain, but this is a dry run")
+    assert bench.why("Waited").endswith("skipped the retrain action because this is a dry run")
     assert len(bench.trained) == 3
 
 

@@ -74,9 +74,9 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
     ("spec", "said"),
     [
         ({"cron": "0 3 * *"}, "expected 5 fields, got 4"),
-        ({"cron": "0 0 30 2 *"}, "not a cron expression"),
+        ({"cron": "0 0 30 2 *"}, "not a valid cron expression"),
         ({"cron": "61 3 * * *"}, "Bad minute"),
-        ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "not a time zone"),
+        ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "unknown time zone"),
         ({}, "no trigger: set cron, new_data or upstream"),
         ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
         ({"family": "", "view": "buying"}, "no trigger: set cron"),
@@ -144,7 +144,7 @@ def test_a_schedule_trains_at_its_times_and_never_twice_at_once(world: World) ->
     asked = world.asked[0]
     assert (asked.family, asked.settings, asked.promote) == (FAMILY, {"max_depth": "2"}, True)
     assert asked.if_new
-    assert asked.why == "Schedule/s: it was due at 2026-12-21T13:00:00Z"
+    assert asked.why == "Schedule/s: a run was due at 2026-12-21T13:00:00Z"
     assert world.look(HOUR) == 1
     assert "has not finished" in world.why()
     world.end()
@@ -216,7 +216,7 @@ def test_a_run_that_cannot_start_is_recorded(world: World) -> None:
     world.look(MINUTE)
     runs = [run for run in world.catalog.list("Run") if run.status.phase == "Failed"]
     assert len(runs) == 1
-    assert "its job did not start: the dashboard does not answer" in world.why()
+    assert "the training job failed to start: the dashboard does not answer" in world.why()
 
 
 def test_a_training_that_an_outage_kept_from_starting_is_retried(world: World) -> None:

@@ -147,7 +147,7 @@ def test_backup_and_restore_errors_have_hints(
     shop: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A folder in the home, nothing to restore, and a platform that is running."""
-    assert "inside the home" in tondo("backup", ".tondo/backups").err
+    assert "must be outside the Tondo home" in tondo("backup", ".tondo/backups").err
     assert "tondo backup FOLDER" in tondo("restore", ".").err
     assert tondo("backup", (shop.parent / "backups").as_uri()).code == 0
     assert "cannot be opened" in tondo("restore", "ftp://backups/shop").err

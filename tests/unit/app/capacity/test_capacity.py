@@ -114,7 +114,7 @@ def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("{", "not JSON"),
+        ("{", "not valid JSON"),
         ("[1]", "not a benchmark report"),
         ('{"name": "serving"}', "not a benchmark report"),
         ('{"name": "gateway", "values": {"a": 1}}', "no usable measurements"),

@@ -28,5 +28,5 @@ def test_a_time_in_seconds_or_milliseconds_is_refused(text: str) -> None:
     """The hint has the time that was meant."""
     with pytest.raises(BadInput) as raised:
         parse_time(text)
-    assert raised.value.hint == "Write 2026-01-01T00:00:00Z."
+    assert raised.value.hint == "Use 2026-01-01T00:00:00Z instead."
     assert parse_time("1767225600000000") == parse_time("2026-01-01Z")

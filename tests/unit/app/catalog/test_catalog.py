@@ -52,7 +52,7 @@ def test_stale_write_is_rejected(catalog: Catalog) -> None:
     """A writer that planned on an older version gets Conflict and changes nothing."""
     catalog.write([Put(project("p"), 0)])
     for late in (Put(project("p"), 0), Put(project("p"), 2), Delete("Project", "p", 2)):
-        with pytest.raises(Conflict, match="it has been modified"):
+        with pytest.raises(Conflict, match="has been modified: expected version"):
             catalog.write([late])
     assert catalog.get("Project", "p").version == 1
 

@@ -33,7 +33,7 @@ TAMPERING = {
     "another time": ("UPDATE events SET at = 0 WHERE position = 2", "entry 2"),
     "another content": ("UPDATE events SET data = '{' WHERE position = 3", "entry 3"),
     "a removed event": ("DELETE FROM events WHERE position = 2", "entry 2"),
-    "a removed end": ("DELETE FROM events WHERE position = 5", "ends after entry 4 of 5"),
+    "a removed end": ("DELETE FROM events WHERE position = 5", "truncated after entry 4 of 5"),
     "an added event": (f"INSERT INTO events {COPY} WHERE position = 5", "entry 6"),
     "a resource": ("UPDATE resources SET resource = status", "Project/p"),
     "a removed resource": ("DELETE FROM resources", "Project/p"),

@@ -59,13 +59,18 @@ def test_a_name_of_both_is_refused_elsewhere(
     """Both owners are named, and what the hint says works."""
     file = teams / "bob/data/orders.csv"
     refused = tondo("features", "ingest", "orders", file)
-    assert (refused.code, "'orders' could be ann/orders and bob/orders" in refused.err) == (1, True)
+    assert (
+        refused.code,
+        "'orders' is ambiguous: it matches ann/orders and bob/orders" in refused.err,
+    ) == (1, True)
     assert "lake.bob.orders" in tondo("features", "ingest", "bob/orders", file).out
     deployment = tondo("describe", "Deployment/bob/returns", "-o", "json").data
     assert deployment["metadata"]["name"] == "bob.returns"
     monkeypatch.setenv("TONDO_PROJECT", "ann")
     assert "into lake.orders" in tondo("features", "ingest", "orders", file).out
-    assert "project 'bob' has no 'ordrs'" in tondo("features", "ingest", "bob/ordrs", file).err
+    assert (
+        "'ordrs' not found in project 'bob'" in tondo("features", "ingest", "bob/ordrs", file).err
+    )
 
 
 def test_features_of_another_team_can_be_read(
@@ -135,7 +140,7 @@ def test_names_are_found_by_who_asks() -> None:
     assert names.meant("Monitor", "nobody") == "nobody"
     with pytest.raises(BadInput, match="ann/watch and bob/watch"):
         names.meant("Monitor", "watch", "x")
-    with pytest.raises(NotFound, match="project 'x' has no 'watch'"):
+    with pytest.raises(NotFound, match="'watch' not found in project 'x'"):
         names.meant("Monitor", "x/watch")
     assert full_name("my-team", "lake.orders") == "lake.my_team.orders"
     (new,) = with_own_names([make("Monitor", "watch", about, project="x")], given)

@@ -45,7 +45,7 @@ def test_a_fallback_answers_in_the_same_shape() -> None:
 
     plan([], found())
     assert "returns classes" in refused(found(constant=0.5)).what
-    assert "one number, not classes" in refused(found(model="simple")).what
+    assert "a scalar, not classes" in refused(found(model="simple")).what
 
 
 @pytest.mark.parametrize("fallback", [{"modell": "x"}, {"constant": "much"}, {"constant": ".nan"}])
@@ -58,7 +58,7 @@ def test_a_fallback_that_says_nothing_sensible_is_refused(fallback: dict[str, An
 def test_vectors_have_no_substitute() -> None:
     """A vector of another model, or a number, says nothing beside those of this one."""
     vectors = {"family": "shop.simple", "model": "simple", "part": "item"}
-    with pytest.raises(BadInput, match=r"spec\.part: part cannot have a fallback"):
+    with pytest.raises(BadInput, match=r"spec\.part: part and fallback cannot be combined"):
         make("Deployment", "vectors", {**vectors, "fallback": {"constant": 0.0}})
     found = [one for one in resources(fraud={"model": "simple"}) if one.name != "the-simple"]
     assert "returns embedding" in refused([*found, make("Deployment", "v", vectors)]).what

@@ -92,7 +92,7 @@ def test_conditions_of_chains_match_what_was_written(allowed: str, holds: Any, f
 
 def test_a_repeated_key_is_refused_with_both_lines() -> None:
     """Repeating the same value, and overriding a merged one, lose nothing."""
-    with pytest.raises(BadInput, match=r"x\.yaml:6:3: .*'tier' is already set in line 5"):
+    with pytest.raises(BadInput, match=r"x\.yaml:6:3: .*key 'tier' \(first set on line 5"):
         spec_of("Project", "\n  tier: 1\n  tier: 2")
     assert spec_of("Project", "{tier: 2, tier: 2}")["tier"] == 2
     assert read_yaml_text("a: &a {x: 1, y: 2}\nb: {<<: *a, x: 3}")["b"] == {"x": 3, "y": 2}
@@ -115,7 +115,7 @@ def test_settings_and_project_names(tmp_path: Path) -> None:
     _, applied, waiting = reload_settings(usual, written(tmp_path, text), {})
     assert "stream.kafka_tls" in applied + waiting
     assert reload_settings(usual, written(tmp_path, text), {})[0].stream.kafka_user == "010"
-    with pytest.raises(TondoError, match="'http' is already set"):
+    with pytest.raises(TondoError, match="duplicate key 'http'"):
         reload_settings(usual, written(tmp_path, "http: {port: 1}\nhttp: {auth: on}"), {})
     written(tmp_path, "kind: Project\nmetadata: {name: no}", "project.yml")
     assert detect_project(tmp_path) == "no"
@@ -160,7 +160,7 @@ def test_prompts_cases_and_schemas(tmp_path: Path) -> None:
     cases = written(tmp_path, "- {variables: {country: NO, vip: yes}, expected: yes}")
     case = {"variables": {"country": "NO", "vip": True}, "expected": "yes"}
     assert read_cases(cases, Grading(), [template]) == [case]
-    with pytest.raises(BadInput, match="no expected answer"):
+    with pytest.raises(BadInput, match="no expected output"):
         read_cases(written(tmp_path, "- {variables: {}, expected: null}"), Grading())
     schema = read_schema(written(tmp_path, "{enum: [yes, no], additionalProperties: no}"))
     assert schema == {"enum": ["yes", "no"], "additionalProperties": False}

@@ -49,7 +49,7 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
         ({"a": [datetime(2025, 1, 1, tzinfo=UTC), 5]}, "column 'a', row 2: 5 has a different type"),
         ({"a": [1, 2], "b": [1]}, "column 'b' has 1 values, but 'a' has 2"),
         ({"a": "xy", "b": [1, 2]}, "'a' is a single value"),
-        ([("a", 1)], "('a', 1) is not a row"),
+        ([("a", 1)], "invalid row: expected a mapping, got ('a', 1)"),
         (pl.LazyFrame({"a": [1]}).select("b"), "rows of type LazyFrame"),
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "duplicate column 'a'"),
         (5, "rows of type int"),

@@ -133,7 +133,7 @@ def test_an_index_must_equal_the_column_of_its_name() -> None:
 def test_ingest_reports_rejected_rows(store: tondo.Store) -> None:
     """Python has no summary line that would."""
     row = {"shop": 9, "code": "9", "at": pd.Timestamp("2200-01-01", tz="UTC")}
-    assert "1 from the future" in store.ingest("sales", [row])["remarks"][-1]
+    assert "1 with a future timestamp" in store.ingest("sales", [row])["remarks"][-1]
 
 
 @pytest.mark.parametrize("since", [20250301, "20250301", 202503011230])

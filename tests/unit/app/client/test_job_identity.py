@@ -65,7 +65,7 @@ def test_commands_and_python_act_as_the_submitter(world: World, tondo: Tondo) ->
             api.create_key("more", role="operator")
     with world.platform.gallery() as gallery:
         assert gallery.entries()[-1].actor == "key:bob"
-    with pytest.raises(Usage, match="needs an API key"):
+    with pytest.raises(Usage, match="an API key is required"):
         python_api.connect("https://other.invalid")
     with pytest.raises(Forbidden):
         python_api.open(world.project / "another")
@@ -298,5 +298,5 @@ def test_code_of_another_project_is_refused(world: World) -> None:
     file = world.project / "project.yaml"
     file.write_text("apiVersion: tondo/v1\nkind: Project\nmetadata: {name: ann}\n")
     remote = python_api.connect(world.url, world.key("bob", "owner"))
-    with pytest.raises(BadInput, match="belongs to project shop, but the code to ann"):
+    with pytest.raises(BadInput, match="project shop, but the uploaded code belongs to ann"):
         remote.start_training(FAMILY, {}, world.project)

@@ -69,9 +69,9 @@ def test_a_length_of_time_is_the_same_everywhere(text: str, micros: int) -> None
 @pytest.mark.parametrize("text", ["", "7", "0d", "-1d", "1.5h", "2y", "999999999999d"])
 def test_invalid_durations_are_rejected(text: str) -> None:
     """The hint shows lengths that are taken."""
-    with pytest.raises(BadInput, match="is not a duration") as caught:
+    with pytest.raises(BadInput, match="invalid duration") as caught:
         read_duration(text)
-    assert read_duration(caught.value.hint.split()[1].strip(","))
+    assert read_duration(caught.value.hint.split()[5].strip(","))
 
 
 def test_texts_take_their_declared_types() -> None:

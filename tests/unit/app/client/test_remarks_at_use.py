@@ -78,7 +78,7 @@ def test_a_column_that_begins_late_or_ends_early(tmp_path, kind, empty_days, exp
 def test_late_rows_and_newer_files_of_an_external_table(tmp_path):
     """A newer file may be an old one that was written again."""
     store = store_with(tmp_path, "Parquet", [event(0)], [event(1, delay=5)])
-    assert "1 row became known more than" in remarks(store, tmp_path)
+    assert "1 row arrived more than" in remarks(store, tmp_path)
     assert "skipped" not in remarks(store, tmp_path)
     os.utime(tmp_path / "table" / "0.parquet", (START.timestamp(),) * 2)
     assert "skipped 1 file written after" in remarks(store, tmp_path, as_of=START + timedelta(1))
@@ -91,7 +91,7 @@ def test_a_text_spine_gets_remarks_without_reading_options(tmp_path):
     spine.write_text("k,event_time,version,region,price\n" + "".join(rows))
     version, region = remarks(store, tmp_path, spine).splitlines()
     assert "'version' was read as numbers" in version
-    assert "'region' has only words such as NA" in region
+    assert "'region' contains only placeholders such as NA" in region
     assert "count as features, not labels" in remarks(store, tmp_path, label="s:x", inclusive=True)
 
 

@@ -155,7 +155,7 @@ def test_large_files_arrive_whole(
     desk = OperationStore(platform.home.work)
     assert desk.file("key:me", id).read_bytes() == file.read_bytes()
     assert desk.file("key:me", id).name == "rows.csv.gz"
-    with pytest.raises(Conflict, match="has 2,500 bytes, not 7"):
+    with pytest.raises(Conflict, match="expected 2,500, got 7"):
         desk.extend("key:me", id, 7, b"more")
     for by, name in (("key:you", id), ("key:me", "../" + id), ("key:me", "0" * 32)):
         with pytest.raises(NotFound):
@@ -223,7 +223,7 @@ def test_the_code_of_a_model_is_sent(
         for role in ("owner", "developer")
     )
     remote.apply(shop)
-    with pytest.raises(NotFound, match="is not on the platform's machine"):
+    with pytest.raises(NotFound, match="is not on the server"):
         owner.train("shop.fraud")
     monkeypatch.chdir(shop)
     (shop / ".env").write_text("SECRET=7")
@@ -420,7 +420,7 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(OperationStore, "_is_running", lambda desk, place: True)
     for _ in range(4):
         desk.receive("me", "rows.csv", b"")
-    with pytest.raises(Unavailable, match="4 of your operations"):
+    with pytest.raises(Unavailable, match="4 started by you"):
         desk.begin("me", platform.home.root, LISTING)
     assert desk.begin("you", platform.home.root, LISTING)
 

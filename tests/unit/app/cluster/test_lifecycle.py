@@ -162,7 +162,7 @@ def test_a_damaged_record_is_told(platform: Platform, content: str) -> None:
     platform.home.cluster.write_text(content)
     with pytest.raises(DamagedData) as caught:
         read_cluster(platform.home.cluster)
-    assert "Remove it" in caught.value.hint
+    assert "Remove the file" in caught.value.hint
 
 
 def test_jobs_know_the_home_on_every_cluster(platform: Platform) -> None:
@@ -219,8 +219,8 @@ def test_down_does_not_wait_for_a_head_that_dies(
     monkeypatch.setattr("tondo.app.cluster.service.down.connect", connect)
     assert down(platform, quiet).splitlines() == [
         "nothing to do: the platform had already stopped",
-        "warning: the last requests may be missing from the prediction log",
-        "warning: the last requests may be missing from the SLO request counts",
+        "warning: the latest requests may be missing from the prediction log",
+        "warning: the latest requests may be missing from the SLO request counts",
     ]
     assert running_cluster(platform.home.cluster) is None
 

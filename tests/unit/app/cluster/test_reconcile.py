@@ -267,7 +267,7 @@ def test_two_deployments_of_one_name_do_not_fight() -> None:
     observed = ObservedCluster(targets={"a": a, "b": a}, replicas=())
     actions = reconcile(DesiredCluster(wanted), observed, 0)
     said = {r.deployment: r.progress.message for r in actions if isinstance(r, Remember)}
-    assert "already serves" in said["b"]
+    assert "already uses the model name" in said["b"]
 
 
 def test_actors_are_started_and_stopped_by_name() -> None:

@@ -108,7 +108,7 @@ def test_old_files_are_noticed(people: tuple[Person, Person]) -> None:
     then = "it on 1970-01-01 00:00:01Z"
     assert changed == f"Project/shop reverts to its state before ann updated {then}"
     assert added.startswith(
-        f"Deployment/second is deleted, but ann created {then} from {ann.project}"
+        f"Deployment/second will be deleted, but ann created {then} from {ann.project}"
     )
     (ann.project / "second.yaml").unlink()
     assert ann.plan()["warnings"] == []
@@ -201,6 +201,6 @@ def test_a_definition_comes_back_with_all_that_contain_it(tondo: Tondo, applied:
     done = tondo("undo", "FeatureView/spending", "--yes")
     assert done.code == 0, done.err
     assert "features.mean_3h: mean(amount).over(6h) -> mean(amount).over(3h)" in done.out
-    assert "~ FeatureService/fraud  new meaning\n    through FeatureView/spending" in done.out
+    assert "~ FeatureService/fraud  behavior changed\n    through FeatureView/spending" in done.out
     edit(applied / "definitions.py", "hours(6)), ", "hours(3)), ")
     assert tondo("diff", applied).out == "no difference\n"

@@ -74,8 +74,8 @@ def test_consequences_list_affected_resources(service: ControlService, shop: Pat
     assert view["consequences"] == [
         "run tondo features materialize spending (lake.payments: 1,234 rows, 56.7 kB)",
         "windows can exceed their nominal length: 3h by up to 5min, 6h by up to 5min (see hop=)",
-        "service fraud serves it",
-        "model shop.fraud consumes service fraud: retrain it",
+        "served by service fraud",
+        "model shop.fraud consumes service fraud and must be retrained",
         "deployment fraud keeps using the old definition, which is updated until a version "
         "trained on the new one is served",
     ]

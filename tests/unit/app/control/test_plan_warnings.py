@@ -41,7 +41,7 @@ EXPECTED = (
     "alias has no effect without then: promote",
     "its Monitor/extra is not applied",
     "Monitor/x references ModelFamily/nothing",
-    "Deployment/fraud will receive no requests: Deployment/a also serves as shop.fraud",
+    "Deployment/fraud will receive no requests: Deployment/a also serves model shop.fraud",
     "ModelFamily/shop.slow: the label combines a duration with a number from 'wait'",
     "ModelFamily/shop.slow: x combines a duration with a number from 'spending:count_3h'",
 )
@@ -96,7 +96,7 @@ def test_settings_that_cannot_be_checked_get_a_warning(shop: Path) -> None:
     """The model belongs to another project."""
     add(shop, "s.yaml", resource("Schedule", "{family: m, new_data: true, settings: {a: 1}}"))
     (warning,) = load_paths([shop])[2]
-    assert "only checked when it runs" in warning
+    assert "cannot be validated until run time" in warning
 
 
 def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo) -> None:
@@ -116,17 +116,17 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
 @pytest.mark.parametrize(
     ("fields", "warning"),
     [
-        ("when: version, only_if: metrics.auc > 80", "For 80%, write 0.8."),
-        ("when: version, only_if: 0 < 92.5 <= champion.metrics.auc", "write 0.925."),
+        ("when: version, only_if: metrics.auc > 80", "For 80%, use 0.8."),
+        ("when: version, only_if: 0 < 92.5 <= champion.metrics.auc", "use 0.925."),
         ("when: version, only_if: metrics.auc * 100 > 80 and metrics.logloss < 80", None),
-        ("when: version, only_if: metrics.rmse < 3", "auc, logloss, not by rmse"),
+        ("when: version, only_if: metrics.rmse < 3", "auc, logloss, not rmse"),
         ("when: version, budget: 0", "never acts"),
         ("when: version, only_if: age > 604800", "age is in days"),
         ("when: version, only_if: age > 30 * 86400", "age is in days"),
         ("when: version, only_if: ''", "has no condition"),
         ("when: version, then: promote, alias: champoin", "Did you mean champion?"),
         ("when: version, cool_down: 1m", "30d for months"),
-        ("when: version, only_if: owner == 'nobody'", "is never 'nobody'"),
+        ("when: version, only_if: owner == 'nobody'", "'nobody' is not a valid value"),
         ("when: version, only_if: owner == 'risk'", None),
         ("when: schedule, cron: '*/90 * * * *'", "acts like */60"),
         ("when: schedule, cron: '*/30 * * * *'", None),
@@ -149,7 +149,7 @@ def test_likely_mistakes_in_rules_get_a_warning(
         ("Deployment", "model: x, fallback: {constant: 5}", "predicts probabilities"),
         ("Monitor", "window: 0, every: 0", "window is 0"),
         ("Deployment", "model: x, deadline: 5000", "Add the unit: 5ms, 5000ms or 5000s."),
-        ("Deployment", "model: x, rollout: {steps: [0.05, 1]}", "the last one is only 1%"),
+        ("Deployment", "model: x, rollout: {steps: [0.05, 1]}", "the last step is only 1%"),
     ],
 )
 def test_numbers_that_may_be_in_another_unit(
@@ -197,7 +197,7 @@ def test_a_dict_that_changes_after_its_last_use_gets_a_warning(use: str, change:
 def test_a_discarded_window_gets_a_warning(shop: Path) -> None:
     """The feature would count all history."""
     add(shop, "definitions.py", "import tondo.features as f\nn = f.count()\nn.over(f.days(7))")
-    assert ["over() returns a changed copy" in each for each in load_paths([shop])[2]] == [True]
+    assert ["over() returns a modified copy" in each for each in load_paths([shop])[2]] == [True]
 
 
 @pytest.mark.parametrize("name", ["features.py", "ab_test.py", "old/definitions.py", "col.py"])
@@ -230,8 +230,8 @@ def test_a_feature_that_a_later_statement_replaces_is_reported(change: str) -> N
     ("options", "warning"),
     [
         ("quantiles=(0.2, 0.8)", "quantiles= has no effect"),
-        ("gates=Gates(min_primary=60)", "write 0.6"),
-        ("answer='value', gates=Gates(60, max_calibration_error=0.1)", "is for probabilities"),
+        ("gates=Gates(min_primary=60)", "use 0.6"),
+        ("answer='value', gates=Gates(60, max_calibration_error=0.1)", "requires probabilities"),
     ],
 )
 def test_options_that_do_not_fit_a_model(shop: Path, options: str, warning: str) -> None:
@@ -321,7 +321,7 @@ def test_python_methods_take_times_and_durations(
         assert len(store.audit(since=since)) == len(store.audit(since="1d")) > 0
     assert list(store.logs(since=timedelta(1))) == list(store.logs())
     store.ingest("payments", [{"card": "a", "paid_at": now, "amount": days(7)}])
-    assert "'amount' has durations" in caplog.text
+    assert "'amount' contains durations" in caplog.text
     assert "no path was given" in store.plan()["warnings"][0]
 
 

@@ -239,7 +239,7 @@ def test_replacing_says_that_an_optional_column_loses_values(project: Project) -
     project.load(ROWS)
     narrow = Definition(without="x").rows()
     remarks = project.load(narrow, "--replace", DAYS).err
-    assert "fewer values in 'x', which new rows lack: 0 instead of 2" in remarks
+    assert "fewer values in 'x' because new rows lack that column: 0 instead of 2" in remarks
     assert "fewer values" not in project.load(narrow, "--replace", DAYS).err
 
 
@@ -248,7 +248,7 @@ def test_a_repeated_json_key_is_refused(project: Project, layout: str) -> None:
     """Unless its values are equal, so that none is lost."""
     project.apply(Definition(without="n").code())
     row = '{"k": "a:\\u003a", "at": "2024-05-01T08:00:00Z", "x": 1, "x": %d}'
-    assert "two values for 'x'" in project.load(layout.replace("@", row % 2)).err
+    assert "duplicate JSON key 'x'" in project.load(layout.replace("@", row % 2)).err
     assert project.load(layout.replace("@", row % 1)).code == 0
 
 
@@ -257,7 +257,7 @@ def test_a_repeated_json_key_is_ignored_if_it_is_not_loaded(project: Project) ->
     project.apply(Definition().code())
     row = '{"k": "a", "at": "2024-05-01T08:00:00Z", "x": 1, "%s": 1, "%s": 2}\n'
     assert project.load(row % ("z", "z") * 2).code == 0
-    assert "line 1: an object has two values for 'n'" in project.load(row % ("n", "n") * 2).err
+    assert "line 1: duplicate JSON key 'n'" in project.load(row % ("n", "n") * 2).err
 
 
 def monthly_rows(change: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -274,9 +274,9 @@ def monthly_rows(change: Mapping[str, Any]) -> list[dict[str, Any]]:
     ("change", "remark"),
     [
         ({"k": "v1.0"}, ""),
-        ({"k": "12.0"}, "k is written like 7.0"),
-        ({"k": "1.5E+12"}, "has lost digits"),
-        ({"k": "a "}, "k begins or ends with a space"),
+        ({"k": "12.0"}, "k is formatted as a float"),
+        ({"k": "1.5E+12"}, "digits were lost"),
+        ({"k": "a "}, "k has leading or trailing whitespace"),
         ({"x": None}, "no value in 'x'"),
     ],
 )
@@ -295,7 +295,7 @@ def test_a_damaged_month_is_reported_however_it_arrives(
         options = ["--replace", "2024-02-01/2024-03-01"] * (route == "replace")
         remarks = project.load(rows, *options).err
     assert remark in remarks
-    assert remark or not re.search("no value|Keys and ids|equal to another", remarks)
+    assert remark or not re.search("no value|Keys and ids|identical to another", remarks)
 
 
 def join_external(project: Project, *files: list[dict[str, Any]]) -> str:
@@ -311,7 +311,7 @@ def join_external(project: Project, *files: list[dict[str, Any]]) -> str:
 
 def test_an_external_file_that_was_written_twice_is_reported(project: Project) -> None:
     """That happens when to_parquet runs again on a partitioned folder."""
-    assert "2 rows equal to another" in join_external(project, ROWS, ROWS)
+    assert "2 rows identical to another" in join_external(project, ROWS, ROWS)
 
 
 def test_a_replacement_that_empties_a_column_is_reported(project: Project) -> None:
@@ -333,7 +333,7 @@ def test_a_spine_from_pandas(project: Project, suffix: str) -> None:
     getattr(rows, f"to_{suffix}")(spine)
     options = ("--spine", spine, "--features", "s_v:sum", "--out", out, "--as-of", "2020-01-01")
     remarks = project.tondo("features", "join", *options).err
-    assert "of the spine, k begins or ends with a space" in remarks
+    assert "in the spine, column k has leading or trailing whitespace" in remarks
     assert "lake.s was not loaded yet" in remarks
     assert list(pd.read_csv(out)["month"].fillna("")) == ["2025-03", ""]
 
@@ -350,7 +350,7 @@ def test_a_renamed_column_that_only_a_model_reads_is_reported(project: Project) 
     )
     renamed = Definition(copies={"qty": "n"}, without="n").code()
     plan = project.apply(f"{renamed}service = f.FeatureService('all', [s_v])")
-    assert "20 stored rows of lake.s lack 'qty'" in plan
+    assert "20 existing rows in table lake.s have no values for 'qty'" in plan
     project.load([row | {"qty": row["n"]} for row in rows[20:]])
     ran = project.tondo("train", "p.m", "--local")
     assert "20 of the 84 rows of lake.s were stored without the column 'qty'" in ran.out + ran.err

@@ -77,7 +77,7 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         (LATE * f.days(1), "divide by days(1)", LATE / f.seconds(86_400.0)),
         (LATE / f.days(1) * 1e6, "/ 86_400 * 1e6", LATE / 86_400 * 1e6),
         (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
-        (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
+        (col("w_ms") * f.seconds(1), "matches its unit", col("w_ms") * f.milliseconds(1)),
         (
             (col("w_ms") * 10**6).cast(datetime),
             "// 1_000",
@@ -119,7 +119,7 @@ def test_a_duration_that_pandas_read_as_nanoseconds_is_refused(days: int) -> Non
     """As a constant and as a window; the timedelta that was meant is accepted."""
     for use in (LATE.__lt__, f.count().over):
         use(pd.Timedelta(days=days).as_unit("ns"))
-        with pytest.raises(f.DefinitionError, match=rf"Write days\({days}\) without pandas"):
+        with pytest.raises(f.DefinitionError, match=rf"Use days\({days}\) without pandas"):
             use(pd.Timedelta(f.days(days)))
     assert f.days(days).total_seconds() == pd.Timedelta(days=days).total_seconds()
 

@@ -109,7 +109,7 @@ def test_an_unclear_unit_is_reported_without_a_schema() -> None:
     """A column that is compared with a duration cannot be a time."""
     source, short = replace(SOURCE, schema=None), f.count().where(f.col("n") < f.days(7))
     (warning,) = unit_warnings([], resources(view(source, x=short)))
-    assert "'n' whose unit is not clear" in warning
+    assert "'n' whose unit is unknown" in warning
 
 
 def test_a_number_of_days_next_to_a_duration_is_called_wrong():

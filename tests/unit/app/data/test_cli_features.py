@@ -84,7 +84,7 @@ def test_statistics_are_computed_kept_and_described(tondo: Tondo, applied: Path)
     assert "statistics" not in tondo("features", "describe", "spending", "-o", "json").data
     tondo("features", "ingest", "payments", "paid.csv")
     shown = tondo("features", "stats", "spending")
-    assert (shown.code, "60 events of lake.payments" in shown.out) == (0, True), shown.err
+    assert (shown.code, "60 events from lake.payments" in shown.out) == (0, True), shown.err
     assert "█" in shown.out
     described = tondo("features", "describe", "spending:count_3h", "-o", "json").data
     (count,) = described["statistics"]["features"]

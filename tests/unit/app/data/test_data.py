@@ -34,7 +34,7 @@ def test_the_command_says_what_the_file_does_not(payments: Path, tondo: Tondo) -
     """Without the options nothing is loaded, and the hint names one that helps."""
     ran = tondo("features", "ingest", "payments", payments)
     assert ran.code == 1
-    assert "column 'paid_at', row 1: '01.03.2026 09:00' can be read in two ways" in ran.err
+    assert "column 'paid_at', row 1: '01.03.2026 09:00' is an ambiguous date" in ran.err
     assert "--dates day-first" in ran.err
     ran = tondo("features", "ingest", "payments", payments, *WRITTEN, "-o", "json")
     assert (ran.code, ran.data["rows"]) == (0, 3)
@@ -70,7 +70,7 @@ def test_a_preview_says_how_a_file_fits(payments: Path, tondo: Tondo) -> None:
     assert ran.code == 0
     assert "separated by semicolons, header in line 2, decimal separator ," in ran.out
     assert '    "amount": float,' in ran.out
-    assert "can be read in two ways" in ran.err
+    assert "is an ambiguous date" in ran.err
     ran = tondo("features", "preview", payments, "--source", "payments", *WRITTEN, "-o", "json")
     columns = {column["name"]: column for column in ran.data["columns"]}
     assert columns["paid_at"]["values"][0] == "2026-03-01T08:00:00Z"

@@ -35,7 +35,7 @@ def store(tmp_path):
     return opened
 
 
-@pytest.mark.filterwarnings("ignore:.*keep= has deleted")
+@pytest.mark.filterwarnings("ignore:.*keep=. deleted")
 @pytest.mark.parametrize("has_mark", [True, False], ids=["today", "earlier releases"])
 def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatch, has_mark):
     """The reference is the same join before the deletion."""
@@ -80,7 +80,7 @@ def test_shares_are_percentages(store):
     """Fractions are refused if they add up to 1, and pointed out otherwise."""
     with pytest.raises(TondoError, match="Use fit=80, check=20"):
         store.create_training_set(SPINE, "v:n", shares={"fit": 0.8, "check": 0.2})
-    with pytest.raises(TondoError, match="both a period and a share"):
+    with pytest.raises(TondoError, match="both a time range and a percentage"):
         store.create_training_set(SPINE, "v:n", shares={"fit": 80}, splits={"fit": (None, NOW)})
     assert "add up to 0.8%" in str(
         store.create_training_set(SPINE, "v:n", shares={"fit": 0.8})["remarks"]

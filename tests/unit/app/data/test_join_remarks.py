@@ -71,7 +71,7 @@ def test_errors_and_nan_are_reported_with_their_causes(store: Any, tmp_path: Pat
     remarks = store.write_join(SPINE, "v:*", tmp_path / "out.csv")["remarks"]
     cast, overflow, nan, spelling = remarks
     assert "v:parsed in 1, v:filled in 1 of 3 rows. Cause: a value from 'text' that cannot" in cast
-    assert "v:total in 1 of 3 rows. Cause: an integer beyond 64 bits" in overflow
+    assert "v:total in 1 of 3 rows. Cause: a 64-bit integer overflow" in overflow
     assert "NaN: v:mean in 1 of 3 rows" in nan
     assert "v:other compares text with 'N/A '" in spelling
     assert [store.create_training_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
@@ -136,7 +136,7 @@ def test_every_bad_value_is_counted_once(
     ("labels", "words"),
     [
         ([(1, 1), (1, 0)], "differ in y (1 case). The smallest value is used"),
-        ([(-1, 7)], "must have the row's k, happen at the row's time or later"),
+        ([(-1, 7)], "must match the row's k. It must also occur at or after the row's timestamp"),
         ([(1, 1), (1, 1), (2, 0)], None),
     ],
 )
@@ -190,7 +190,7 @@ def test_a_constant_with_a_typing_error_is_reported(
     store.apply(tmp_path / "definitions.py")
     store.ingest("s", [event("a", text=stored)])
     remarks = store.write_join(SPINE, "v:other", tmp_path / "out.csv")["remarks"]
-    assert [f"some have {stored!r}" in remark for remark in remarks] == [True] * is_reported
+    assert [f"rows contain {stored!r}" in text for text in remarks] == [True] * is_reported
 
 
 @pytest.mark.parametrize("shared", [0, 3])
@@ -203,7 +203,7 @@ def test_files_that_overlap_in_one_load_are_reported(
         rows = pa.Table.from_pylist([event("a", day) for day in days])
         pq.write_table(rows, tmp_path / "files" / f"{name}.parquet")
     remarks = store.ingest("s", tmp_path / "files")["remarks"]
-    assert ["3 rows equal to another" in remark for remark in remarks] == [True] * bool(shared)
+    assert ["3 rows identical to another" in text for text in remarks] == [True] * bool(shared)
 
 
 def test_a_key_cannot_be_the_time_column(store: Any, tmp_path: Path) -> None:

@@ -145,5 +145,5 @@ def test_snapshots_in_use_are_retained(paid: Tondo, shop: Path, tmp_path: Path) 
     assert rebuild(load_training_set(made.folder), out, local_join(lake)).rows == 1
     moved = Path(made.folder).rename(tmp_path / "moved")
     maintain(later(platform, 1_104 * DAY), Library(), None, False, lambda *_: None)
-    with pytest.raises(NotFound, match=r"cannot be rebuilt: lake\.payments has no snapshot"):
+    with pytest.raises(NotFound, match=r"cannot be rebuilt: table lake\.payments has no snapshot"):
         rebuild(load_training_set(moved), out, local_join(lake))

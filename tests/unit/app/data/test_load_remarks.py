@@ -75,7 +75,7 @@ def test_a_file_does_not_override_a_streamed_event(store: Shop) -> None:
 def test_conflicts_and_missing_keys_within_one_load(store: Shop, tondo: Tondo) -> None:
     """The remarks name columns, but no values."""
     remarks = store.load("c,ann,1@4 c,ann,2@4 d,ann,3@4 d,ann,3@4 e,,1@4").err
-    assert "rows with the same id differ in net (duplicates of 1 value" in remarks
+    assert "rows with the same id differ in net (1 value duplicated" in remarks
     assert "without who" in remarks
     assert "differ in net" in store.load("f,ann,1@4 f,ann,2@4", "--stream").err
     (store.folder / "homes.csv").write_text("who,city,zip\nann,Bonn,9\nann,Oslo,1\n")
@@ -96,7 +96,7 @@ def test_simultaneous_rows_that_last_would_mix(store: Shop) -> None:
 def test_rejected_rows_name_their_rule(store: Shop, options: tuple[str, ...]) -> None:
     """They are not said to be from the future."""
     out = store.load("c,ann,-1@4 d,ann,1@4", *options).out
-    assert "1 against the rule 'net is positive'" in out
+    assert "1 violating rule 'net is positive'" in out
     assert "future" not in out
 
 
@@ -120,7 +120,7 @@ def test_a_replacement_says_what_it_removes(store: Shop) -> None:
 
 def test_a_column_without_history(store: Shop, tondo: Tondo) -> None:
     """Plans, materializations and joins say so until the rows are loaded again."""
-    empty = "no row of lake.sales has a value in the column 'gross'"
+    empty = "column 'gross' is null in every row of lake.sales"
     assert empty in store.apply(DEFINITIONS.replace('"net"', '"gross"'))
     assert empty in tondo("features", "materialize", "spent").err
     store.load("c,ann,1@4", columns="id,who,gross")
@@ -149,7 +149,8 @@ def test_empty_facts_that_keep_an_earlier_value(store: Shop, tondo: Tondo) -> No
     assert "empty" not in load("ann,Bonn,1 bob,,2 cy,Rome,3 di,Oslo,4")
     assert "empty" not in load("bob,,2 cy,Pisa, eve,,5 di,,4 di,Bern,4")
     remarks = load("ann,,1 bob,,2 cy,Pisa,3")
-    assert "1 field is empty in this load but had a value before, in city" in remarks
+    assert "1 field is empty in this load but previously had a value" in remarks
+    assert "Affected columns: city" in remarks
     assert "who=ann" in remarks
     assert "2 fields are empty" in load("ann,,1 cy,,3 ,,7")
     assert city() == "Bonn"

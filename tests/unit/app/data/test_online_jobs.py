@@ -185,7 +185,7 @@ def test_one_materialization_of_a_view_at_a_time(platform: Platform) -> None:
         refused.append(error.value.hint)
 
     first = materialize(platform, VIEW, NOON, again)
-    assert refused == ["Try again when it has finished."]
+    assert refused == ["Try again when that process has finished."]
     assert [v.cut for v in platform.online().versions(view_id(VIEW))] == [NOON]
     assert (first["version"], materialize(platform, VIEW, NOON, nothing)["version"]) == (1, 2)
 
@@ -204,7 +204,7 @@ def test_unmaterialized_file_rows_are_reported(tondo: Tondo, shop: Path) -> None
     early, now = tondo(*bring, "--until", "2013-01-01T01:00:00Z"), tondo(*bring)
     again, known = tondo(*ingest, "--again"), tondo(*ingest)
     assert again.data["toMaterialize"] == ["spending"]
-    assert "online yet: tondo features materialize spending" in again.err
+    assert "online yet. Run: tondo features materialize spending" in again.err
     assert "toMaterialize" not in known.data
     assert early.data["leftOut"] == 1
     assert "without 1 rows from files" in early.err

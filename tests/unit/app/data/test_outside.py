@@ -86,7 +86,7 @@ def test_freshness_is_that_of_the_table(definitions: Path) -> None:
     [
         (payments("ada").drop_columns("amount"), "has no column 'amount'"),
         (payments("ada", amount=pa.float64()).set_column(2, "amount", pa.array([True])),
-         "is bool, but the source declares float"),
+         "has type bool, but the source declares float"),
     ],
     ids=["missing", "type"],
 )  # fmt: skip

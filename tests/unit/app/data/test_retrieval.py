@@ -212,7 +212,7 @@ def test_no_entity_is_on_both_sides() -> None:
     assert 100 < len(set(parts["fit"])) < 180
     with pytest.raises(BadInput, match="exceeds 100%"):
         entity_splits(("k",), {"fit": 700, "test": 301})
-    with pytest.raises(BadInput, match="not a valid entity split"):
+    with pytest.raises(BadInput, match="invalid entity split"):
         EntitySplit((), 0, 10)
 
 

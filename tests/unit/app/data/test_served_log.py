@@ -205,7 +205,7 @@ def test_a_training_set_of_what_was_served_holds_the_very_values(tmp_path: Path)
         kept = rows.column(output.column).to_pylist()
         assert kept == logged.column(output.column).to_pylist()[::-1], output.column
     assert set(frame.record["snapshots"]) == {"lake.paid", table_name("f"), table_name("g")}
-    with pytest.raises(BadInput, match="matches a request"):
+    with pytest.raises(BadInput, match="matches a logged request"):
         served_frame(model, plan(), lake, set(), tmp_path)
 
 

@@ -37,16 +37,16 @@ def test_the_parts_of_a_chain_are_deployed() -> None:
     """Under public names, of which the chain has one of its own."""
     plan([], [*resources(), chain()])
     unknown = refused([*resources(), chain(FRAUD, {"name": "b", "model": "simpel"})])
-    assert "no deployment serves its part 'simpel'" in unknown.what
+    assert "no deployment serves model 'simpel'" in unknown.what
     assert unknown.hint == "Did you mean simple?"
     for name in ("fraud", "shop.fraud"):
-        assert "already the name of" in refused([*resources(), chain(model=name)]).what
+        assert "already used by" in refused([*resources(), chain(model=name)]).what
 
 
 def test_two_chains_have_two_names() -> None:
     """Otherwise one of them would never answer."""
     other = make("Chain", "other", {"parts": [FRAUD, SIMPLE], "model": "limit"}, project="shop")
-    assert "already the name of Chain/limit" in refused([*resources(), chain(), other]).what
+    assert "already used by Chain/limit" in refused([*resources(), chain(), other]).what
 
 
 def test_only_numbers_have_a_mean() -> None:
@@ -60,7 +60,7 @@ def test_only_numbers_have_a_mean() -> None:
 def test_a_chain_has_no_chain_as_its_part() -> None:
     """So that no cycle is possible."""
     other = make("Chain", "other", {"parts": [FRAUD, {"name": "b", "model": "limit"}]})
-    assert "no deployment serves its part 'limit'" in refused([*resources(), chain(), other]).what
+    assert "no deployment serves model 'limit'" in refused([*resources(), chain(), other]).what
 
 
 @pytest.mark.parametrize(

@@ -147,7 +147,7 @@ def test_too_few_requests_are_inconclusive(rolling: Rollouts) -> None:
     """Without traffic nothing is known, so the share stays as it is until there is some."""
     rolling.world.tallies["shadow"] = Tally(requests=12)
     assert rolling.pass_hours(1) == "Inconclusive"
-    assert "only over 10 requests, of 100 needed" in rolling.message
+    assert "only over 10 requests (100 required)" in rolling.message
     assert rolling.shares == [{}]
     rolling.world.tallies["shadow"] = GOOD
     assert rolling.pass_hours(0) == "Canary"
@@ -230,7 +230,7 @@ def test_a_changed_setting_begins_the_stage_again(rolling: Rollouts) -> None:
     rolling.order("pause")
     rolling.deploy()
     assert rolling.pass_hours(0) == "RolledBack"
-    assert "removed while it was paused" in rolling.message
+    assert "removed from the deployment while paused" in rolling.message
 
 
 def test_an_aborted_version_comes_back_only_when_told(rolling: Rollouts) -> None:
@@ -304,7 +304,7 @@ def test_a_held_version_is_not_rolled_out(bench: Rollouts) -> None:
     bench.catalog.write([Delete("Run", "r2", bench.catalog.get("Run", "r2").version)])
     bench.order("resume")
     bench.plane.step()
-    assert "gate results was deleted" in bench.message, "which does not help"
+    assert "the training run was deleted" in bench.message, "which does not help"
     bench.gallery.move_alias(FAMILY, "champion", 2, 1)
     bench.order("resume")
     assert bench.pass_hours(0) == "Shadow"
@@ -322,7 +322,7 @@ def test_a_spent_error_budget_freezes_rollouts(bench: Rollouts, tier: int) -> No
         assert bench.phase == "Shadow"
         return
     assert (bench.phase, bench.served, bench.plane.step()) == ("Validating", {1}, {})
-    assert "the error budget is spent" in bench.message
+    assert "the error budget is exhausted" in bench.message
     bench.order("promote", "it mends the outage")
     assert bench.pass_hours(0) == "Shadow"
     bench.order("abort")

@@ -105,7 +105,7 @@ def test_a_replica_that_never_loaded_a_model_does_not_hide_its_failure() -> None
         {"m": ReplicaModelReport(1, "a", True)},
     )
     idle = {"m": ReplicaModelReport(1, "a", True, loaded=False)}
-    assert describe_outage("m", progress, [idle, failed]) == "version 1 does not load: no file"
+    assert describe_outage("m", progress, [idle, failed]) == "version 1 failed to load: no file"
     assert (
         describe_outage("m", progress, [ready, failed])
         == describe_outage("m", progress, [idle])

@@ -74,7 +74,7 @@ def test_one_flipped_byte_is_refused_for_good(stored: Stored, tmp_path: Path) ->
 
 def test_a_package_that_is_not_there_is_refused(stored: Stored) -> None:
     """A digest without bytes never reaches a replica."""
-    assert "not in" in verdict(stored[0], "f" * 64, flights_library()).refused
+    assert "not found in" in verdict(stored[0], "f" * 64, flights_library()).refused
 
 
 def test_a_view_that_is_not_applied_is_named(with_view: Stored) -> None:
@@ -194,6 +194,6 @@ def test_a_hostile_model_is_refused_before_any_replica(stored: Stored, tmp_path:
     (copy / "model.ubj").write_bytes(as_ubjson(model))
     store = LocalArtifacts(tmp_path / "store")
     found = verdict(tmp_path / "store", store.put(copy), flights_library())
-    assert "its trees" in found.refused
+    assert "the model's trees" in found.refused
     assert found.hint
     assert not found.again

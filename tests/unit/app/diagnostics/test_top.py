@@ -62,7 +62,7 @@ def test_what_needs_somebody_comes_first() -> None:
               "since": "2027-01-15T07:00:00Z"}  # fmt: skip
     told = render_plain(home(0), home(1) | {"needed": [needed]}).splitlines()
     assert told[1:4] == [
-        "1 thing to look at",
+        "1 issue found",
         "Source/[red]x since 2027-01-15 07:00:00Z: stands [bold]still",
         "  Run: y",
     ]

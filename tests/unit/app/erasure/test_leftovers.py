@@ -186,7 +186,7 @@ def test_a_longer_key_is_not_a_leftover(platform: Platform, tondo: Tondo, tmp_pa
     (stray / "b.bin").write_text(f"{key}0")
     real, unclear = tondo(*erase(key)).data["left"]
     assert real == "reports/a.parquet: still contains the key"
-    assert (unclear.startswith("reports/b.bin"), "may or may not" in unclear) == (True, True)
+    assert (unclear.startswith("reports/b.bin"), "that might be" in unclear) == (True, True)
 
 
 @pytest.mark.parametrize(

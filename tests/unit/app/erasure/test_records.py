@@ -97,7 +97,7 @@ def test_leftovers_in_the_home_and_a_backup_are_one_failure(
     (platform.home.root / "notes.txt").write_text(KEY)
     assert tondo("backup", tmp_path / "backups").code == 0
     ran = tondo(*ERASE)
-    assert (ran.code, "is not clean" in ran.data["left"][-1]) == (1, True)
+    assert (ran.code, "was not fully erased" in ran.data["left"][-1]) == (1, True)
     assert [c.outcome for c in recorded_changes(platform) if c.action == "erase"] == ["failed"]
     lost = tondo("restore", tmp_path / "backups", "-o", "json").data
     assert "erasure" in [row["what"] for row in lost]

@@ -215,7 +215,7 @@ def test_a_decision_deploys_the_version_of_an_arm(
         ended = catalog.get("Experiment", "deeper-trees").status
     assert (ended.phase, ended.conditions[0].message) == (
         "Stopped",
-        "decided for deeper (version 2): more revenue",
+        "selected arm deeper (version 2): more revenue",
     )
     assert "order  decide by " in tondo("why", "Experiment/deeper-trees").out
 
@@ -259,7 +259,7 @@ def test_an_ended_experiment_needs_nothing(platform: Platform, tondo: Any, shop:
     """Its deployment may leave the project, which a running experiment prevents."""
     (shop / "deployment.yaml").unlink()
     begin(platform)
-    assert "Experiment/deeper-trees needs it" in tondo("apply", shop, "--yes").err
+    assert "required by Experiment/deeper-trees" in tondo("apply", shop, "--yes").err
     begin(platform, phase=STOPPED)
     assert tondo("apply", shop, "--yes").code == 0
 
@@ -442,15 +442,15 @@ def test_a_part_of_a_model_has_a_report(
     [
         ("by: [kard]", "requests have no field 'kard' (by)"),
         ("arms: [{name: a}]", "at least 2"),
-        ("arms: [{name: a}, {name: a}]", "two arms have the same name"),
-        ("arms: [{name: a, share: 0.8}, {name: b}]", "add up to more than 1"),
+        ("arms: [{name: a}, {name: a}]", "arm names must be unique"),
+        ("arms: [{name: a, share: 0.8}, {name: b}]", "must not sum to more than 1"),
         ("arms: [{name: a, shares: 0.8}, {name: b}]", "Did you mean share?"),
         ("metrics: [{name: revenue, table: lake.payments}]", "column is required"),
         ("metrics: [{name: revenue, column: amount}]", "table is required"),
         ("start: 2026-12-21T00:00:00", "has no time zone"),
         ("start: 2026-12-21T00:00:00Z\n  stop: 2026-12-20T00:00:00Z", "stop must be later than"),
         ("metrics: [{name: auc}]", "'auc' needs a table"),
-        ("adapt: 1d", "latency_ms is only known after 1d"),
+        ("adapt: 1d", "latency_ms has a delay of 1d"),
         ("model: shop.frod", "no deployment serves 'shop.frod'"),
     ],
 )

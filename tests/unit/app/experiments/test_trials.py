@@ -99,10 +99,13 @@ def test_experiments_of_one_layer_share_no_unit(bench: ControlBench) -> None:
     assert len(set(both)) == 4
 
     waiting = ask(bench, "c", layer="checkout")
-    assert (waiting.phase, message(waiting)) == ("Waiting", "Experiment/a is running on fraud")
+    assert (waiting.phase, message(waiting)) == (
+        "Waiting",
+        "Experiment/a is already running on model fraud",
+    )
     bench.catalog.write([Put(make("Deployment", "third", {"family": FAMILY}), 0)])
     waiting = ask(bench, "c", layer="checkout", model=FAMILY)
-    assert message(waiting) == "layer checkout has too little traffic left after a, b"
+    assert message(waiting) == "not enough unallocated traffic in layer checkout (in use by a, b)"
     ask(bench, "a", layer="checkout", stop=bench.clock.now())
     assert step(bench, "c").phase == "Running"
 
@@ -120,7 +123,7 @@ def test_a_refused_version_is_never_served(bench: ControlBench) -> None:
     bench.judge.refused[2] = ValidationVerdict("it predicts something else", "Train it again.")
     status = ask(bench, "e")
     assert status.phase == "Refused"
-    assert message(status) == "version 2 of new was refused: it predicts something else"
+    assert message(status) == "version 2 of arm new was refused: it predicts something else"
     asked = len(bench.judge.asked)
     bench.clock.moment += HOUR
     bench.plane.step()
@@ -171,7 +174,7 @@ def test_a_new_version_ends_an_experiment_with_the_old_one(bench: ControlBench) 
     status = step(bench, "e")
     assert (status.phase, message(status)) == (
         "Stopped",
-        "Deployment/fraud serves version 3 now, not 1",
+        "Deployment/fraud now serves version 3 instead of version 1",
     )
     assert served(bench) == {"fraud": 3, "risk": 3, "risk@shadow": 2}
 

@@ -45,7 +45,9 @@ def test_a_source_cannot_take_a_derived_table(table: str) -> None:
 def test_a_derived_table_cannot_take_that_of_a_source(table: str) -> None:
     """The project that came first can still apply its source."""
     _apply("bob", source("first", table))
-    with pytest.raises(Conflict, match=f"{table}, which belongs to another project"):
+    with pytest.raises(
+        Conflict, match=f"(dead-letter|log) table {table} belongs to another project"
+    ):
         _apply("shop", *SHOP)
     _apply("bob", source("first", table, description="changed"))
 

@@ -30,7 +30,7 @@ def test_a_configuration_to_start_from(
     assert (row["model"], row["targets"], row["policy"]) == ("echo", ["echo/echo"], "standard")
     (tondo_home / "llm/gateway.yaml").write_text("modells: {}")
     assert run(["llm", "routes"]) == 2
-    assert "modells is not a setting" in capsys.readouterr().err
+    assert "modells is not a valid setting" in capsys.readouterr().err
 
 
 def test_keys(tondo_home: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -73,7 +73,7 @@ def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: Mod
     lake = platform.lake()
     create_table(lake, "lake.asked", spine())
     predicted(platform, version, "lake.asked", "lake.answers")
-    with pytest.raises(Conflict, match="already contains the predictions of run run-1"):
+    with pytest.raises(Conflict, match="already contains predictions from run run-1"):
         predicted(platform, version, "lake.asked", "lake.answers")
     assert lake.scan("lake.answers").num_rows == 5
 
@@ -99,7 +99,7 @@ def test_a_column_that_is_taken_is_said_before_anything_is_written(
     """Rows that have a prediction already are not mixed up with new ones."""
     rows = spine().append_column("prediction", pa.nulls(5, pa.float64()))
     pq.write_table(rows, tmp_path / "rows.parquet")
-    with pytest.raises(BadInput, match="already have a column 'prediction'"):
+    with pytest.raises(BadInput, match="input column 'prediction' conflicts"):
         predicted(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
     assert not (tmp_path / "out.parquet").exists()
 
@@ -127,7 +127,7 @@ def test_predictions_go_only_to_tables_of_their_project(
         done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
         assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
         assert done["remarks"] == [f"In project shop, lake.{name} is stored as {done['out']}."]
-    with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains the predictions"):
+    with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains predictions"):
         predicted(platform, version, "lake.asked", "lake.batch")
     assert lake.describe("lake.batch").rows == 5
     assert batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"

@@ -144,7 +144,9 @@ def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path
         model.write_text(MODEL.format(served="").replace("> 10.0", "> 11.0"))
         other = tondo(*train, "--promote", "-o", "json").data
         assert (other["champion"], other["promoted"]) == (None, False)
-        assert "from (amount > 10.0) to (amount > 11.0), so the two are not comp" in other["why"]
+        assert (
+            "from (amount > 10.0) to (amount > 11.0), so the versions are not comp" in other["why"]
+        )
         assert "not comparable" in tondo("models", "compare", "shop.fraud:2", "shop.fraud:5").err
         forced = tondo("models", "promote", "shop.fraud:5", "--force", "--reason", "new label")
         assert "warning: shop.fraud:5 predicts (amount > 11.0), but" in forced.err

@@ -77,7 +77,7 @@ def test_a_version_arrives_as_it_left(source: Platform, tmp_path: Path, tondo: T
     key = python_api.open(source.home.root).export_model(f"{FAMILY}:2", file)["key"]
     assert source.home.signing_key.stat().st_mode & 0o777 == 0o600
     refused = tondo("models", "import", FAMILY, file)
-    assert (refused.code, f"late.tondo was rejected: it is signed by {key}" in refused.err) == (
+    assert (refused.code, f"late.tondo was rejected: signing key {key}" in refused.err) == (
         1,
         1,
     )
@@ -132,7 +132,7 @@ def replaced(name: str, old: str, new: str) -> Callable[[Files], None]:
     ("change", "error", "said"),
     [
         (lambda files: files.pop(SIGNATURE), BadInput, "is not signed"),
-        (lambda files: files.pop(MANIFEST), DamagedData, "is damaged"),
+        (lambda files: files.pop(MANIFEST), DamagedData, "is corrupt"),
         (replaced("tondo-version.json", "0.75", "0.95"), DamagedData, ALTERED),
         (replaced(SIGNATURE, "ed25519:[0-9a-f]+", OTHER), DamagedData, ALTERED),
         (replaced(SIGNATURE, ".+", "[]"), DamagedData, ALTERED),
@@ -190,7 +190,7 @@ def test_a_file_that_was_cut_off_is_damaged(
     ran = tondo("models", "import", FAMILY, cut)
     assert ran.code == 1
     is_known = name.endswith(".tondo") or left not in (0, 3)
-    assert (f"{name} was rejected: it is damaged" in ran.err) is is_known
+    assert (f"{name} was rejected: the file is corrupt" in ran.err) is is_known
 
 
 def test_a_missing_file_is_reported(tondo: Tondo, tmp_path: Path) -> None:
@@ -211,7 +211,7 @@ def test_a_version_of_a_later_release_asks_for_that(
     parts[place]["carbon"] = 1
     record = {"version": data, "held": ""}
     bundle.write_bundle(tmp_path / "new.tondo", record, {}, source.home.signing_key)
-    with pytest.raises(BadInput, match="it was written by a later release") as refused:
+    with pytest.raises(BadInput, match="was written by a newer Tondo release") as refused:
         import_version(source, FAMILY, tmp_path / "new.tondo", ())
     assert refused.value.hint == "Upgrade Tondo."
 
@@ -254,7 +254,7 @@ def test_trust_can_be_a_setting(
     keys = f"ed25519:{'0' * 64}, {installation_public_key(source.home.signing_key)}"
     monkeypatch.setenv("TONDO_MODELS_TRUSTED_KEYS", keys)
     other = tondo("models", "import", "other.family", file)
-    assert f"it is a version of {FAMILY}, not of other.family" in other.err
+    assert f"version belongs to family {FAMILY}, not other.family" in other.err
     monkeypatch.setenv("TONDO_MODELS_TRUSTED_KEYS", "abc")
     assert tondo("models", "list").code == 2
 
@@ -267,5 +267,5 @@ def test_a_signature_is_for_one_content_and_key(tmp_path: Path) -> None:
     assert not made.fits(b"other")
     assert not Signature(sign(tmp_path / "other", b"").key, made.value).fits(b"content")
     (tmp_path / "key").write_text("abc")
-    with pytest.raises(DamagedData, match="is not a private key"):
+    with pytest.raises(DamagedData, match="does not contain a valid private key"):
         sign(tmp_path / "key", b"content")

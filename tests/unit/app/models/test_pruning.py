@@ -90,7 +90,7 @@ def test_nothing_is_deleted_without_a_yes(
     monkeypatch.setattr("sys.stdin", io.StringIO("no\n"))
     ran = tondo("models", "prune", "--keep", "3")
     assert ran.code == 1
-    assert "Delete 4 packages with 0.0 MB?" in ran.err
+    assert "Delete 4 packages (0.0 MB)?" in ran.err
     assert len(whole(platform)) == 12
 
 

@@ -287,7 +287,7 @@ def test_every_segment_has_its_own_reference(platform: Platform) -> None:
     }
     assert stormy <= {feature.name for feature in found.report.drifted}
     # The evidence is stored with a retraining, so it names no key.
-    assert "leg__dest of one carrier" in found.evidence.drifted
+    assert "leg__dest for one carrier" in found.evidence.drifted
     calm = check_drift(platform, "by_carrier", (minute(0), minute(1_200)), no_progress)
     assert calm.evidence.drifted == ()
 
@@ -366,10 +366,10 @@ def decided(drifted: int = 5, earlier: tuple[int, ...] = (), **rule: Any) -> Dec
     ("decision", "reason"),
     [
         (decided(drifted=0), "none of 10"),
-        (decided(min_share=0.6), "below the policy's minimum share"),
+        (decided(min_share=0.6), "below the policy's threshold"),
         (decided(earlier=(NOW - hours(1),)), "cooling down"),
         (decided(earlier=tuple(NOW - days(2 * i) for i in range(1, 5))), "budget of 4"),
-        (decided(then="alert"), "only alerts"),
+        (decided(then="alert"), "is alert-only"),
         (decided(dry_run=True), "dry run"),
     ],
 )
@@ -492,7 +492,7 @@ def test_a_check_says_what_replicas_did_not_tell(
     [
         (1, 3, 1.0, 99, ""),
         (2, 3, 1.6, 99, "leg__distance (PSI "),
-        (3, 500, 1.0, 99, "carrier_delay__mean_3h (missing in 100% of recent requests, in "),
+        (3, 500, 1.0, 99, "carrier_delay__mean_3h (missing in 100% of recent requests, versus "),
         (4, 500, 1.6, 1, ""),
     ],
 )

@@ -150,7 +150,7 @@ def test_answers_of_another_kind_are_measured_apart(
     ids = log.column("request_id").to_pylist()
     right = [(p > 0.5) == outcomes[id] for id, p in zip(ids, said, strict=True) if id in outcomes]
     assert ran[2]["metrics"]["accuracy"] == pytest.approx(np.mean(right))
-    assert "version 1 is not measured" in tondo("monitor", "quality", FAMILY).err
+    assert "version 1 could not be evaluated" in tondo("monitor", "quality", FAMILY).err
 
 
 def test_a_period_is_split_and_bounded(platform: Platform, shop: Path, tondo: Any) -> None:
@@ -211,7 +211,7 @@ def test_a_version_whose_answers_turn_out_worse_is_taken_back(
         assert (after["phase"], after["outcomes"], found["worse"]) == (phase, found, "")
     else:
         assert after["phase"] in ("RollingBack", phase)
-        assert found["worse"].startswith("its mean squared error was 0.3587 in 200 predictions")
+        assert found["worse"].startswith("mean squared error was 0.3587 over 200 predictions")
         assert found["worse"] in after["message"]
 
 

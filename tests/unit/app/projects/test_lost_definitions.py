@@ -29,7 +29,7 @@ def view(features):
     ("features", "second_file", "expected"),
     [
         ("B", HEAD + view("B"), None),
-        ("B", HEAD + view("C"), "FeatureView/v is not applied. Another file defines it"),
+        ("B", HEAD + view("C"), "FeatureView/v is not applied. Another file has a conflicting"),
         ("B", 'from definitions import *\nw = replace(v, name="w")', "copy is not applied"),
         ("{**B, **D}", "", None),
         ("{**B, **C}", "", "the key 'n' is defined again"),

@@ -64,13 +64,13 @@ def notes(old: dict[str, Any], new: dict[str, Any], rows: int = 5) -> str:
     ("option", "added", "removed"),
     [
         ({"event_id": "id"}, "now count only once", "are no longer deduplicated"),
-        ({"event_time": "seen"}, "the time in seen", "the time in at"),
-        ({"available_at": "seen"}, "count from seen", "from their event time"),
-        ({"sequence": "id"}, "times by id", "times by value"),
+        ({"event_time": "seen"}, "have seen as their event time", "have at as their event time"),
+        ({"available_at": "seen"}, "based on seen", "based on their event time"),
+        ({"sequence": "id"}, "timestamps by id", "timestamps by value"),
         ({"lateness": days(1)}, "1d late are now excluded", "as late are now included"),
         ({"before_image": "gone"}, "are subtracted", "count as events"),
         ({"keep": days(9)}, "older than 9d are deleted", "does not restore"),
-        ({"table": "lake.t"}, "lake.s no longer count", "lake.t no longer count"),
+        ({"table": "lake.t"}, "lake.s will no longer be used", "lake.t will no longer be used"),
     ],
 )
 def test_a_plan_says_how_stored_rows_are_reinterpreted(
@@ -105,7 +105,7 @@ def test_a_renamed_source_gets_the_same_notes(tondo, tmp_path, view):
     file.write_text(renamed.replace('event_id="id"', "keep=f.days(2)"))
     text = tondo("plan", file.parent).out
     assert "Source/t replaces s, and event_id= applies to stored rows too" in text
-    assert "deletes the rows of lake.s that are older than 2d" in text
+    assert "will delete rows in lake.s older than 2d" in text
 
 
 def test_deleting_the_source_that_keeps_a_table_is_pointed_out(tondo, tmp_path):

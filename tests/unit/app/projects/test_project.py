@@ -124,8 +124,8 @@ def test_what_a_project_raises_is_told_with_its_line(shop: Path, code: str, said
         ("from features import first\nfirst()", "first() takes value; optionally k."),
         ("from features import col\ncol('x').is_in()", "Expr.is_in() takes values."),
         ("from features import Entity\nEntity('x', kye='k')", "Entity() takes name, key;"),
-        ("def mean(x):\n    return x\nmean()", "Fix this line"),
-        ("'a' + 1", "Fix this line"),
+        ("def mean(x):\n    return x\nmean()", "Fix the error on this line"),
+        ("'a' + 1", "Fix the error on this line"),
     ],
 )
 def test_a_wrong_call_is_told_the_arguments(shop: Path, code: str, hint: str) -> None:
@@ -233,7 +233,7 @@ def test_what_is_no_project_is_refused(tmp_path: Path) -> None:
         load_path(tmp_path / "missing")
     with pytest.raises(NotFound, match="is not a project"):
         load_path(tmp_path / "empty")
-    with pytest.raises(BadInput, match="neither Python nor YAML"):
+    with pytest.raises(BadInput, match="not a Python or YAML file"):
         load_path(tmp_path / "x.txt")
     with pytest.raises(NotFound, match=r"no definitions\.py"):
         load_library(tmp_path / "empty")

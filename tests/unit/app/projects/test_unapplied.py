@@ -210,7 +210,7 @@ def test_a_private_name_in_a_second_file_is_named(shop: Path) -> None:
     add(shop, "definitions.py", "from more import *")
     (warning,) = load_paths([shop])[2]
     assert "Entity/lost" in warning
-    assert "import that by name" in warning
+    assert "import that variable" in warning
     add(shop, "definitions.py", "from more import _x")
     assert load_paths([shop])[2] == []
 

@@ -287,7 +287,7 @@ def test_replacing_rows_counts_the_new_rows_and_the_old_files(shop: Shop) -> Non
         shop.ingest("orders", shop.file(rows), span=(0, NOW))
     on_disk = sum(file.stat().st_size for file in shop.platform.home.root.rglob("*.parquet"))
     assert shop.used() == (9, on_disk)
-    with pytest.raises(Conflict, match="no room for 2 more"):
+    with pytest.raises(Conflict, match="; 2 more would exceed the quota"):
         shop.ingest("orders", shop.file(2), span=(0, NOW))
     shop.limit(stored_gb=on_disk / 1e9)
     with pytest.raises(Conflict) as refused:

@@ -77,7 +77,9 @@ def test_resource_limits_apply_with_and_without_a_quota() -> None:
 def test_a_quota_can_keep_projects_from_the_first_tier() -> None:
     """One that has it already keeps it, but none rises above the limit."""
     quota, first = _quota(tier=2), make("Project", "shop", {"tier": 1})
-    with pytest.raises(DefinitionError, match=r"limited to tier 2 \(Quota/teams\), not 1"):
+    with pytest.raises(
+        DefinitionError, match=r"limited to tier 2 \(Quota/teams\), but requests tier 1"
+    ):
         plan(_stored(quota), [first])
     plan(_stored(quota, first), [make("Project", "shop", {"tier": 1, "owner": "ann"})])
     plan(_stored(quota), [make("Project", "shop", {"tier": 2})])
@@ -190,7 +192,9 @@ def test_a_quota_shows_what_is_used(platform: Platform) -> None:
 
 def test_a_project_without_a_project_resource_has_the_default_tier() -> None:
     """So that leaving out project.yaml does not get around a quota."""
-    with pytest.raises(DefinitionError, match=r"limited to tier 4 \(Quota/teams\), not 3"):
+    with pytest.raises(
+        DefinitionError, match=r"limited to tier 4 \(Quota/teams\), but requests tier 3"
+    ):
         plan(_stored(_quota(tier=4)), _deployments(1))
 
 

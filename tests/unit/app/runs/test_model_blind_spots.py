@@ -67,6 +67,6 @@ def test_text_behind_an_expression_is_watched(store, tmp_path):
 def test_a_narrower_spine_is_pointed_out(store, tmp_path):
     """New rows alone are not."""
     store.ingest("rows", rows_from("2025-06-01", ["a", "b"]))
-    assert "It lacks" not in str(store.train("p.m", local=True)["remarks"])
+    assert "dataset lacks" not in str(store.train("p.m", local=True)["remarks"])
     (tmp_path / "p/models/m/model.py").write_text(MODEL.replace("None", "col('zip') == 'a'"))
-    assert "It lacks 500 of the 1,000 rows" in str(store.train("p.m", local=True)["remarks"])
+    assert "dataset lacks 500 of the 1,000 rows" in str(store.train("p.m", local=True)["remarks"])

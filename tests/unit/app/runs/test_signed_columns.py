@@ -59,10 +59,10 @@ def test_the_signature_wins_over_position(
     ran = imported("count_3h", "mean_3h")
     assert ran.code == 0, ran.err
     assert ran.data["value"] > 0.8
-    assert not any("does not read" in remark for remark in ran.data["remarks"])
+    assert not any("does not use these columns" in remark for remark in ran.data["remarks"])
     assert ran.data["parameters"]["imported"] in ("model.ubj", "model.pkl")
     if flavour == "xgboost":
-        assert "signature has age, mean_3h" in imported("age", "mean_3h").err
+        assert "signature lists age, mean_3h" in imported("age", "mean_3h").err
 
 
 @pytest.mark.thorough
@@ -81,7 +81,7 @@ def test_a_file_may_read_some_of_the_columns(tondo: Any, shop: Path, tmp_path: P
             ran = tondo("models", "import", "shop.fraud", tmp_path / name, "-o", "json")
         assert ran.code == 0, ran.err
         assert ran.data["value"] > 0.8
-        assert "does not read the family's spending__count_3h" in " ".join(ran.data["remarks"])
+        assert "does not use these columns: spending__count_3h" in " ".join(ran.data["remarks"])
 
 
 @pytest.mark.thorough
@@ -102,7 +102,7 @@ def test_a_signature_that_swaps_named_columns_gets_a_remark(
     with tried_here():
         ran = tondo("models", "import", "shop.fraud", folder, "-o", "json")
     assert ran.data["value"] > 0.8
-    assert "MLflow predicts differently" in " ".join(ran.data["remarks"])
+    assert "so its predictions will differ" in " ".join(ran.data["remarks"])
 
 
 def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:

@@ -83,7 +83,7 @@ def test_a_step_apart_gives_what_it_gives_here(stepper: Stepper) -> None:
 def test_a_step_past_its_limit_is_ended(stepper: Stepper, limit: Resources, what: str) -> None:
     """The error names the step and its limit."""
     assert stepper.elsewhere is not None
-    with pytest.raises(TrainingError, match=f"the step prepare {what}"):
+    with pytest.raises(TrainingError, match=f"step prepare {what}"):
         stepper.elsewhere("prepare", limit, stepper.context, [])
 
 

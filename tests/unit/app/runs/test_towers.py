@@ -217,9 +217,13 @@ def test_what_was_bought_suffices_to_learn_taste(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("changes", "what", "hint"),
     [
-        ({"items": ["itme"]}, "items has 'itme', which is neither a view nor a column", "item"),
-        ({"items": ["user", "item", "now"]}, "no column is left for the query", "List the item's"),
-        ({"service": "compared"}, "need the same item_id", "remove columns that compare"),
+        (
+            {"items": ["itme"]},
+            "'itme' in the items parameter is neither a view nor a column",
+            "item",
+        ),
+        ({"items": ["user", "item", "now"]}, "the query tower has no columns", "List the item's"),
+        ({"service": "compared"}, "both use item_id", "remove columns that compare"),
     ],
 )
 def test_sides_that_cannot_be_told_apart_are_refused(
@@ -284,9 +288,7 @@ def test_a_part_that_there_is_not_is_not_served(platform: Platform, package: Pac
     """The refusal names those that there are."""
     validate = PackageValidator(platform.artifacts(), lambda: LIBRARY)
     found = validate(FAMILY, Candidate(1, f"{package.digest}/product"))
-    assert found == ValidationVerdict(
-        "this model has no part 'product'", "Known parts: item, query."
-    )
+    assert found == ValidationVerdict("model part 'product' not found", "Known parts: item, query.")
 
 
 def test_the_digest_of_a_version_covers_its_sides(package: Package, tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def test_a_wrong_search_is_refused_before_the_first_trial(
         ("subsample=0.5..1.5", "subsample=1.5", "another value"),
         ("eta=0.1", "no search space is defined", "--set max_depth=2..8"),
         ("eta=0.1..1 --max-cost 5", "no hourly price", "cpu_hour_price"),
-        ("eta=0.1..1 --search pbt --trials 3", "several members", "at least 4 trials"),
+        ("eta=0.1..1 --search pbt --trials 3", "2 trials per generation", "at least 4 trials"),
     ):
         ran = tondo("tune", "shop.returns", "--local", "--set", *options.split())
         assert ran.code != 0

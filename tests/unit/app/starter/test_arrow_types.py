@@ -72,7 +72,7 @@ def test_every_type_is_used_or_named(tmp_path: Path, random: Random, time: str) 
     project = Draft(tmp_path / "p", "\n".join(lines))
     for name in (f"{table}_{name}" for table in tables for name in VALUES):
         assert name in project.said or project.reads(f"{name}(_a)?")  # a struct is flattened
-    assert "loans_texts has lists, and the model reads only their length" in project.said
+    assert "loans_texts contains lists; the model uses only their length" in project.said
     project.load()
 
 

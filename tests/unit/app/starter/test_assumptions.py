@@ -35,9 +35,9 @@ def test_assumptions_name_columns_tables_and_subjects(draft: Drafter, random: Ra
     project = draft({"loans": loans(random, reader_id=reader, fee=fee, y=y), "readers": readers})
     columns, tables, label = assumptions(project)
     assert "depends most on fee. " in columns
-    assert "values of readers existed" in tables
+    assert "rows in readers were final" in tables
     assert "depends most on readers.age" in tables
-    assert "the same reader_id recurs" in label
+    assert "the same reader_id occurs in several periods" in label
     assert "Check" not in project.said
 
 
@@ -78,7 +78,7 @@ def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: R
     shared = np.tile(np.arange(24) // 12 == 0, (150, 1)) ^ (random.random((150, 24)) < 0.02)
     project = draft({"machines": panel(random, shared)})
     assert "TimeSplit" in project.split
-    assert "Check: y is similar" in project.said
+    assert "Check: y is autocorrelated" in project.said
 
 
 def test_lasting_differences_between_subjects_need_no_gap(draft: Drafter, random: Random) -> None:
@@ -118,7 +118,7 @@ def test_having_a_row_without_a_time(
     calls = {"loan_id": listed, "minutes": random.integers(1, 60, len(listed))}
     project = draft({"loans": table, "calls": calls})
     assert ("Check: having a row in calls" in project.said) == is_warned
-    assert "values of calls existed" in assumptions(project)[1]
+    assert "rows in calls were final" in assumptions(project)[1]
 
 
 @pytest.mark.parametrize(("noise", "is_warned"), [(0, True), (2, False)])

@@ -123,7 +123,7 @@ def test_a_blank_label_means_no_if_the_user_says_so(draft: Drafter, random: Rand
         folder = draft(tables, **options).folder
         assert list(pd.read_parquet(folder / "data/loans.parquet")["y"]) == list(truth)
         assert check_prepare_script(folder) == {"loans"}
-    with pytest.raises(BadInput, match="needs a label with one value"):
+    with pytest.raises(BadInput, match="requires a label with one distinct value"):
         draft({"loans": loans(random)}, blank_is_no=True)
 
 
@@ -136,7 +136,7 @@ def test_a_few_numbers_may_be_classes_or_a_quantity(
     assert f"add --answer {other}." in draft(tables).said
     model = draft(tables, answer=other).folder / "models/y/model.py"
     assert f'answer="{other}"' in model.read_text()
-    with pytest.raises(BadInput, match="does not fit y"):
+    with pytest.raises(BadInput, match="is not valid for column y"):
         draft(tables, answer="probability")
 
 
@@ -172,6 +172,6 @@ def test_reasons_for_leaving_out_a_column_have_its_numbers(draft: Drafter, rando
     marks = np.where(random.random(ROWS) < 0.3, "x", "")
     tables = {"loans": loans(random, title=titles, gift=marks)}
     said = draft(tables).said
-    assert f"title, because it has too many different values: {len(set(titles))} in {ROWS}" in said
-    assert f"gift, because it has one value in {(marks == 'x').sum()} rows" in said
+    assert f"title, because it has too many distinct values: {len(set(titles))} in {ROWS}" in said
+    assert f"gift, because it is constant in {(marks == 'x').sum()} rows" in said
     assert draft(tables, keep="gift").reads("gift")

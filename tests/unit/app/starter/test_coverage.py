@@ -35,7 +35,7 @@ def test_expired_versions_are_reported_and_the_hint_works(tmp_path):
     """The share is that of the orders after the last day."""
     orders, plans = make_orders(), versions("2019", "2020-06-30")
     share = (orders.ordered_at >= "2020-07").mean()
-    assert f"{share:.1%} of the rows get" in run_init(tmp_path / "a", orders=orders, plans=plans)
+    assert f"{share:.1%} of the rows use" in run_init(tmp_path / "a", orders=orders, plans=plans)
     plans = pd.concat([plans, versions("2020-06-30", "2099").assign(discount=np.nan)])
     output = run_init(tmp_path / "b", orders=orders, plans=plans)
     assert "has passed" not in output

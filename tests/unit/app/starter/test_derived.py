@@ -58,7 +58,7 @@ def test_running_labels_are_named_unless_shifted(
 def test_the_finer_time_wins(tmp_path: Path, orders: pd.DataFrame, period: str) -> None:
     """The start of a period is earlier, but is not when a row happened."""
     orders["period"] = orders.ordered_at.dt.to_period(period).dt.start_time
-    assert "happens at ordered_at" in output(tmp_path, orders=orders)
+    assert "event time of orders is ordered_at" in output(tmp_path, orders=orders)
 
 
 @pytest.mark.parametrize(("ahead", "words"), [(MINUTE, "1 minute"), (DAY, "1 day")])

@@ -52,7 +52,9 @@ def test_rows_with_an_unread_id_are_kept(tmp_path: Path) -> None:
     """Equal timestamps do not prove that rows are duplicates."""
     orders = pd.concat([make_orders(), make_orders()[::10]])
     orders["order_id"] = [b"\xff%d" % n for n in range(len(orders))]
-    assert "init cannot read, and all of them count" in run_init(tmp_path, orders=orders)
+    assert "init cannot read. All rows are retained. Accidental" in run_init(
+        tmp_path, orders=orders
+    )
 
 
 def test_a_class_of_only_the_newest_rows_is_named(tmp_path: Path) -> None:
@@ -141,7 +143,7 @@ def test_parts_of_a_table_can_be_combined_as_the_hint_says(tmp_path):
         run_init(parts, orders_app=make_orders()[::2], orders_web=make_orders()[1::2])
     assert "a folder data/NAME" in refused.value.hint
     output = draft_project(tmp_path / "p", "p", [parts.parent], "returned", format=Format())
-    assert "orders is one table of 2 files" in "\n".join(output)
+    assert "orders combines 2 files" in "\n".join(output)
 
 
 @pytest.mark.parametrize(
@@ -170,8 +172,8 @@ def test_day_numbers_of_another_calendar_are_pointed_out(tmp_path):
     orders = make_orders()
     orders["ordered_at"] = pd.DatetimeIndex(orders.ordered_at).to_julian_date()
     output = run_init(tmp_path, orders=orders)
-    assert "cannot be read as times" in output
-    assert "says nothing about later periods" in output
+    assert "cannot be read as timestamps" in output
+    assert "may not apply to future data" in output
 
 
 def test_a_label_of_zero_and_minus_one_is_questioned(tmp_path):
@@ -185,7 +187,9 @@ def test_a_label_of_zero_and_minus_one_is_questioned(tmp_path):
 def test_a_list_with_many_repeated_ids_is_not_added_up(tmp_path):
     """The sum of two ages means nothing."""
     customers = pd.DataFrame({"id": [*range(1, 60), *range(1, 20)], "age": [30, 41, 52] * 26})
-    assert "19 rows repeat one" in run_init(tmp_path, orders=make_orders(), customers=customers)
+    assert "19 rows have a duplicate key" in run_init(
+        tmp_path, orders=make_orders(), customers=customers
+    )
 
 
 def test_a_random_split_prefers_columns_without_gaps(tmp_path):
@@ -202,7 +206,7 @@ def test_corrected_rows_are_reported_and_keep_the_time_split(tmp_path, table):
     """They have the time of the rows that they correct."""
     orders = make_orders().assign(order_id=range(1_000, 1_600))
     output = run_init(tmp_path, **{table: pd.concat([orders, orders[::20].assign(amount=1.5)])})
-    assert "30 of 630 rows have the order_id and ordered_at of another row" in output
+    assert "30 of 630 rows have the same order_id and ordered_at as another row" in output
     assert "TimeSplit" in (tmp_path / "p/models/returned/model.py").read_text()
 
 
@@ -259,7 +263,7 @@ def test_texts_with_an_order_or_parts_are_named(tmp_path: Path, form: str) -> No
     [
         ("period", 4, "read as calendar months"),
         ("year_week", 12, "read as calendar months"),
-        ("period", 12, "read as times from 2019-01-01 to 2020-12-01"),
+        ("period", 12, "read as timestamps from 2019-01-01 to 2020-12-01"),
     ],
 )
 def test_the_reading_of_periods_is_shown(tmp_path: Path, name: str, last: int, text: str) -> None:
@@ -276,7 +280,7 @@ def test_a_wrong_clock_format_is_named(tmp_path: Path, clock: str) -> None:
     orders["ordered_at"] = orders.ordered_at.dt.strftime(f"%Y-%m-%d {clock}")
     output = run_init(tmp_path, orders=orders)
     assert ("only the hours 1 to 12" in output) == (clock == "%I:%M")
-    assert ("equals its month" in output) == (clock == "%H:%m")
+    assert ("equals the month" in output) == (clock == "%H:%m")
 
 
 @pytest.mark.parametrize("length", ["30 seconds", "15 minutes", "2 hours"])
@@ -296,7 +300,7 @@ def test_a_link_by_the_prefix_of_a_name_is_doubted(tmp_path: Path, name: str) ->
     """Addresses are numbered separately from customers."""
     table = pd.DataFrame({"id": range(1, 60), "floor": np.arange(59) % 7})
     output = run_init(tmp_path, orders=make_orders(), **{name: table})
-    assert ("ids of its own" in output) == (name == "customer_addresses")
+    assert ("may be unrelated and only match" in output) == (name == "customer_addresses")
 
 
 @pytest.mark.parametrize("form", ["%H%M", "%H%M%S", "%j"])

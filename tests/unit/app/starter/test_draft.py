@@ -87,7 +87,7 @@ def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     done = tondo("init", tmp_path / "shop", "--data", tmp_path, "--predict", "returned")
     assert done.code == 0, done.err
     assert (
-        "Left out: refund, because whether refund is filled in explains 100% of the outcome"
+        "Left out: refund, because whether refund is missing explains 100% of the outcome"
         in done.err
     )
     assert "Requests supply amount." in done.err
@@ -143,7 +143,7 @@ def check(tondo: Tondo, project: Path) -> None:
         (("--predict", "return"), "Did you mean returned"),
         (("--predict", "order_id"), "800 distinct strings"),
         ((), "--predict COLUMN: "),
-        (("--predict", "country", "--ahead", "1d"), "customers has no time"),
+        (("--predict", "country", "--ahead", "1d"), "customers has no event time"),
     ],
 )
 def test_what_cannot_be_decided_is_asked_for(
@@ -164,7 +164,7 @@ def test_training_names_an_id_that_grows_with_the_outcome(tmp_path: Path) -> Non
     csv.write_csv(pa.table(rows), tmp_path / "cases.csv")
     project = tmp_path / "shop"
     decided = draft_project(project, "shop", [tmp_path / "cases.csv"], "lost", format=Format())
-    assert "number differs in every row" in "".join(decided)
+    assert "number looks like a unique ID" in "".join(decided)
     file = project / "definitions.py"
     text = file.read_text().replace("request={", 'request={"number": int,')
     file.write_text(text.replace("features={", 'features={"number": f.col("number"),'))
@@ -172,5 +172,5 @@ def test_training_names_an_id_that_grows_with_the_outcome(tmp_path: Path) -> Non
     store.apply(project)
     store.ingest("cases", tmp_path / "cases.csv")
     done = store.train("shop.lost", local=True, rounds=5)
-    assert "number differs in every row" in "".join(done["remarks"])
-    assert "number differs in every row" in Path(done["page"]).read_text()
+    assert "number looks like a unique ID" in "".join(done["remarks"])
+    assert "number looks like a unique ID" in Path(done["page"]).read_text()

@@ -19,7 +19,7 @@ def test_rows_that_only_matter_just_before_a_prediction(tmp_path, shift):
     orders = make_orders()
     times = orders.ordered_at + pd.Timedelta(shift)
     output = run_init(tmp_path, orders=orders, calls=calls(orders, times))
-    assert ("the rows of calls from the last" in output) == shift.startswith("-")
+    assert ("rows in calls from the last" in output) == shift.startswith("-")
 
 
 @pytest.mark.parametrize("grid", ["6h", "h", "15min", "min", "s"])
@@ -38,7 +38,9 @@ def test_dates_beside_times_with_a_zone(tmp_path, zone):
     orders = make_orders()
     daily = calls(orders, orders.ordered_at.dt.date)
     orders["ordered_at"] = orders.ordered_at.dt.tz_localize("UTC").dt.tz_convert(zone)
-    assert ("calls have no zone" in run_init(tmp_path, orders=orders, calls=daily)) == bool(zone)
+    assert ("calls have no time zone" in run_init(tmp_path, orders=orders, calls=daily)) == bool(
+        zone
+    )
 
 
 def test_rows_that_lost_their_time_of_day(tmp_path):

@@ -46,7 +46,7 @@ def test_an_unclear_sign_is_refused(tmp_path: Path, text: str) -> None:
     """The hint does not offer to drop it as a unit."""
     (tmp_path / "a.csv").write_text(f"shop,amount\na,1.5\nb,{text}\n")
     (_, amount) = preview(data_file(tmp_path / "a.csv"), Format(), {"amount": "float"}).columns
-    assert "its sign is unclear" in amount.why
+    assert "its sign is ambiguous" in amount.why
 
 
 @pytest.mark.parametrize("negative", [*NEGATIVES, "{}- €"])
@@ -69,7 +69,7 @@ def test_init_does_not_take_credit_for_a_unit(tmp_path: Path) -> None:
         for number, row in enumerate(bookings())
     ]
     output = draft(tmp_path / "project", write(tmp_path / "bookings.csv", rows))
-    assert "may or may not be negative, so price is read as text" in output
+    assert "has an ambiguous sign, so price is read as text" in output
 
 
 def test_init_names_a_total_in_parquet(tmp_path: Path) -> None:

@@ -43,10 +43,10 @@ def test_equal_lines_are_a_question(draft: Drafter, random: Random) -> None:
     """Unless chance explains them."""
     tables = shop(random)
     said = draft(tables).said
-    assert "possibly by chance. All count" in said
+    assert "possibly by chance. All rows are retained" in said
     assert "duplicate row" not in said
     lines = tables["order_items"] = with_copies(tables["order_items"], 0.1)
-    assert "score are wrong: add --duplicates order_items=drop" in draft(tables).said
+    assert "score; to fix this, add --duplicates order_items=drop" in draft(tables).said
     for action, rows in {"drop": lines.drop_duplicates(), "keep": lines}.items():
         project = draft(tables, duplicates=f"order_items={action}")
         totals = stored(project, "order_items_summary").quantity_sum
@@ -226,7 +226,7 @@ def test_a_subject_that_only_a_linked_table_names_is_reported(
     customers = {"customer_id": range(ROWS), "unique_id": who, "age": random.random(ROWS)}
     customers["zip_code_prefix"] = random.integers(10_000, 99_999, ROWS)
     project = draft({"orders": orders, "customers": customers})
-    assert "the same customers.unique_id tend to share their y" in project.said
+    assert "the same customers.unique_id tend to have the same y" in project.said
     assert not project.reads("zip_code_prefix")
 
 

@@ -63,11 +63,11 @@ def test_overlapping_files_stop_the_script_and_both_hints_work(tmp_path, key, se
         ({}, ""),
         ({"grade": "C"}, "lines.grade has new values, such as ['C']"),
         ({"price": lambda rows: rows.price * 100}, "price is typically"),
-        ({"price": None}, "new.csv: no row has price"),
+        ({"price": None}, "new.csv: columns with only null values: price"),
         ({"price": np.inf}, "200 infinite values"),
         ({"order_id": None}, "200 of the rows of lines have no valid order_id"),
         ({"order_id": range(200)}, "repeat 200 values of order_id"),
-        ({"rebate": 1}, "not read: rebate"),
+        ({"rebate": 1}, "ignored columns: rebate"),
     ],
 )
 def test_a_file_that_differs_gets_a_warning(tmp_path, capsys, change, warning):

@@ -158,7 +158,7 @@ def test_a_doubtful_time_stops_init_and_each_hint_works(
     for number, hint in enumerate(hints):
         said = tondo("init", tmp_path / f"p{number}", *options, *shlex.split(hint)).err
         is_timeless = "RandomSplit" in Draft(tmp_path / f"p{number}", "").split
-        is_timeless = is_timeless if table == "loans" else "values of fees existed" in said
+        is_timeless = is_timeless if table == "loans" else "rows in fees were final" in said
         assert is_timeless == hint.endswith("none")
 
 
@@ -174,7 +174,7 @@ def test_totals_of_a_period_count_when_it_has_ended(
     tables["totals"]["fines"] = random.random(len(tables["totals"]["day"]))
     project = draft(tables)
     assert 'event_time="day_end"' in project.definitions
-    assert f"once its {period} has ended" in project.said
+    assert f"only after its {period} has ended" in project.said
     stored = pd.read_parquet(project.folder / "data/totals.parquet")
     starts, ends = (stored[name].dt.tz_localize(None) for name in ("day", "day_end"))
     assert list(ends) == list((starts.dt.to_period(unit) + 1).dt.start_time)

@@ -94,7 +94,7 @@ def test_rows_that_may_not_belong_are_named(
         customers=pd.DataFrame({"id": range(1, 61), "age": ids[:60]}),
         comments=pd.DataFrame({"owner_id": ids % 60 + 1, column: values * 450}),
     )
-    assert ("whatever" in text) == is_named
+    assert ("regardless of column" in text) == is_named
 
 
 @pytest.mark.parametrize(("year", "week"), [("%G", "%V"), ("%Y", "%V"), ("%Y", "%W")])
@@ -121,7 +121,7 @@ def test_a_time_that_the_labels_lack_is_refused(tmp_path: Path, time: str) -> No
     rows = events().rename_axis("order_id")
     rows.pop("y").to_csv(tmp_path / "outcomes.csv")
     rows.to_csv(tmp_path / "orders.csv")
-    with pytest.raises(BadInput, match="Add that column to the file for outcomes"):
+    with pytest.raises(BadInput, match="Add a timestamp column to the file for outcomes"):
         draft_project(tmp_path / "p", "p", [tmp_path], "y", format=Format(), time=time)
 
 
@@ -139,7 +139,7 @@ def test_a_twelve_hour_clock_without_am_and_pm_gets_a_check(tmp_path: Path, cloc
     """Half of its times would be twelve hours off."""
     rows = events()
     rows = rows.assign(time=rows.date.dt.strftime(clock), date=rows.date.dt.date)
-    assert ("24-hour clock" in output(tmp_path, orders=rows)) == (clock == "%I:%M")
+    assert ("24-hour time" in output(tmp_path, orders=rows)) == (clock == "%I:%M")
 
 
 @pytest.mark.parametrize("order", [["date", "y", "price"], ["date", "price", "y"]])
@@ -148,5 +148,5 @@ def test_a_second_header_in_another_order_is_refused(tmp_path: Path, order: list
     rows = events()
     parts = rows[:300][["price", "date", "y"]], rows[300:][order]
     (tmp_path / "t.csv").write_text("".join(part.to_csv(index=False) for part in parts))
-    with pytest.raises(BadInput, match="repeats the header in another order"):
+    with pytest.raises(BadInput, match="repeats the header with a different column order"):
         output(tmp_path)

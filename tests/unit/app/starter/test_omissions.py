@@ -43,7 +43,7 @@ def test_skipped_columns_of_linked_tables_are_named(
 def test_rows_that_are_equal_by_chance_are_mentioned(draft: Drafter, random: Random) -> None:
     """They all count."""
     said = draft({"votes": {name: random.integers(0, 2, ROWS) for name in "aby"}}).said
-    assert "892 rows that equal an earlier one, possibly by chance. All count" in said
+    assert "892 rows identical to an earlier row, possibly by chance. All rows are retained" in said
 
 
 def test_the_hint_for_a_daily_table_works(draft: Drafter, random: Random) -> None:
@@ -51,7 +51,7 @@ def test_the_hint_for_a_daily_table_works(draft: Drafter, random: Random) -> Non
     weather = {"date": days(range(240)), "heat": random.random(240)}
     tables = {"loans": loans(random), "weather": weather}
     assert "add --link loans.region=weather.region" in draft(tables).said
-    with pytest.raises(BadInput, match="a column such as region"):
+    with pytest.raises(BadInput, match="a key column such as region"):
         draft(tables, link="loans.lent_at=weather.date")
     tables = {name: {**columns, "region": "north"} for name, columns in tables.items()}
     assert draft(tables, link="loans.region=weather.region").reads("heat")

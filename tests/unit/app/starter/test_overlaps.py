@@ -21,7 +21,7 @@ def test_overlapping_files_give_the_project_of_the_whole_tables(
     """The script drops the same rows."""
     tables = shop(random)
     project = draft(exports(tables, cut), time="lent_at")
-    assert project.said.count("Each counts once") == len(tables)
+    assert project.said.count("Only one copy is used") == len(tables)
     assert len(check_prepare_script(project.folder)) == len(tables)
     for name in ("orders", "customers", "visits"):
         assert stored(project, name)["customer_id"].tolist() == [*tables[name]["customer_id"]]
@@ -55,7 +55,7 @@ def test_equal_rows_without_an_id_or_time_are_a_question(draft: Drafter, random:
     """Without an answer, they stay."""
     rows = pd.DataFrame({"size": random.random(ROWS), "y": random.random(ROWS) < 0.4})
     files = exports({"parts": rows}, "overlapping")
-    assert "Check: parts repeats 90 rows of earlier files" in draft(files).said
+    assert "Check: parts repeats 90 rows from earlier files" in draft(files).said
     assert len(stored(draft(files, ask=lambda *_: "yes"), "parts")) == ROWS
 
 
@@ -65,7 +65,7 @@ def test_rows_with_one_id_and_other_values_are_a_question(draft: Drafter, random
     files["orders_2025-02"].loc[280, "pages"] = 1
     files["customers_2025-02"].loc[31, "age"] = 99
     project = draft(files)
-    assert "order_id 280 has another pages in orders_2025-02.csv than in" in project.said
+    assert "order_id 280 has a different pages in orders_2025-02.csv than in" in project.said
     assert len(stored(project, "orders")) == ROWS + 1
     assert stored(project, "customers").query("customer_id == 31")["age"].tolist() == [99]
     project = draft(files, ask=lambda text, _: "yes" if "last file" in text else "")

@@ -34,9 +34,9 @@ def test_values_written_at_the_end_are_left_out(
     assert "add --keep tickets.rating" in project.said
     assert draft(tables, keep="tickets.rating").reads("rating")
     if readers < ROWS:
-        assert f"tickets were final at its opened_at, and not written at {end}" in project.said
+        assert f"tickets were final as of opened_at, and not updated at {end}" in project.said
         del tickets[end]
-        assert "tickets were final at its opened_at." in draft(tables).said
+        assert "tickets were final as of opened_at." in draft(tables).said
 
 
 @pytest.mark.parametrize("last", [None, "2025-12-01", "9999-12-31"])

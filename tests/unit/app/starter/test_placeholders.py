@@ -60,7 +60,7 @@ def test_two_forms_of_an_id_are_named(
     """They would split the history of a member."""
     ids = [(usual if n < 800 else other).format(n % 90 + 1) for n in range(ROWS)]
     said = draft({"loans": loans(random, member_id=ids)}).said
-    assert f"has {other.format(1)!r} besides {usual.format(1)!r}" in said
+    assert f"contains both {other.format(1)!r} and {usual.format(1)!r}" in said
 
 
 @pytest.mark.parametrize("placeholder", [-1, 0, 4711, "guest", "walk-in"])

@@ -22,9 +22,9 @@ from tondo.features.reading.format import Format
         ("payments", "state", ["paid", "voided"], "exclude the 'voided' rows"),
         ("payments", "meter", np.arange(600) ** 1.1, "running total"),
         ("customers", "home", ["Asia/Tokyo", "Europe/Rome"], "seems to be a time zone"),
-        ("customers", "spent_2020_03", [1, 2, 3], "may describe a time after"),
-        ("orders", "days_to_next", [1, 2, 3], "may describe a time after"),
-        ("orders", "sample_weight", [1, 2, 3], "each row counts once"),
+        ("customers", "spent_2020_03", [1, 2, 3], "may not be known until after"),
+        ("orders", "days_to_next", [1, 2, 3], "may not be known until after"),
+        ("orders", "sample_weight", [1, 2, 3], "all rows are weighted equally"),
     ],
 )
 def test_a_qualifier_is_named(tmp_path, table, name, values, warning):

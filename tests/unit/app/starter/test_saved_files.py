@@ -230,8 +230,8 @@ def test_a_file_per_month_is_one_table(tmp_path: Path, name: str, as_folder: boo
         files.append(write(path, [{n: row[n] for n in columns} for row in part], "Total,9\n"))
     data = [tmp_path / "export"] if as_folder or "rows" in name else files
     said = draft(tmp_path / "project", *data)
-    assert "bookings is one table of 3 files" in said
-    assert "discount is empty for" in said
+    assert "bookings combines 3 files" in said
+    assert "discount is missing from" in said
     assert loaded(tmp_path / "project") == rows
 
 

@@ -250,7 +250,7 @@ def test_series_are_named_by_lasting_columns(draft: Drafter, random: np.random.G
     assert 'key=("hall", "line")' in project.definitions
     planned = draft({"output": {**rows, "hall": hall, "line": line}}, ahead=DAY, keep="power")
     assert "Requests supply power." in planned.said
-    with pytest.raises(BadInput, match="not clear which columns") as refusal:
+    with pytest.raises(BadInput, match="cannot determine which columns") as refusal:
         draft({"output": rows}, ahead=DAY)
     assert "--key power" in refusal.value.hint
     assert 'key="power"' in draft({"output": rows}, ahead=DAY, key="power").definitions
@@ -405,4 +405,4 @@ def test_totals_without_a_time_are_named(draft: Drafter, random: np.random.Gener
 def test_a_trailing_minus_is_reported(draft: Drafter, random: np.random.Generator) -> None:
     """Such amounts are not read as numbers."""
     fees = [f"{row}.50{'-' * (row % 2)}" for row in range(ROWS)]
-    assert "has its minus sign at the end" in draft({"loans": loans(random, fee=fees)}).said
+    assert "has a trailing minus sign" in draft({"loans": loans(random, fee=fees)}).said

@@ -168,7 +168,7 @@ def test_rows_that_were_deleted_after_the_outcome_are_noticed(
     main = loans(random, loan_id=np.arange(ROWS) + 5000)
     kept = main["loan_id"][~(main["y"] & (random.random(ROWS) < 0.4))]
     project = draft({"loans": main, "terms": {"loan_id": kept, "fee": random.random(len(kept))}})
-    assert "rows with no match in it have the same y" in project.said
+    assert "rows with no match in this table have the same y" in project.said
     assert not project.reads("fee")
 
 
@@ -194,4 +194,4 @@ def test_a_value_in_file_names_is_used_or_reported(
     said = "\n".join(draft_project(tmp_path / "p", "p", [tmp_path / "in"], "y", format=Format()))
     assert note in said
     assert ("file names" in said) == bool(note)
-    assert ("happens at period" in said) == is_timed
+    assert ("event time of sales is period" in said) == is_timed

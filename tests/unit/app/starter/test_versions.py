@@ -28,7 +28,8 @@ def test_a_blank_replaces_the_value_of_an_expired_version(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("start", "warning"), [("2019", "valid_from of another"), ("2020-03", "within an earlier one")]
+    ("start", "warning"),
+    [("2019", "valid_from as another"), ("2020-03", "within an earlier version")],
 )
 def test_conflicting_versions_are_reported(tmp_path, start, warning):
     """The latest one that has begun is then not the valid one."""
@@ -72,7 +73,7 @@ def test_a_stored_time_zone_is_used_for_calendar_features(tmp_path):
     """Parquet has it in the type of the column."""
     orders = make_orders()
     orders["ordered_at"] = orders.ordered_at.dt.tz_localize("Asia/Tokyo")
-    assert "use the time in Asia/Tokyo" in run_init(tmp_path, orders=orders)
+    assert "use local time in Asia/Tokyo" in run_init(tmp_path, orders=orders)
     hours = joined(tmp_path, orders, "ordered_at").this_returned__hour
     np.testing.assert_array_equal(hours, orders.ordered_at.dt.hour)
 
@@ -100,7 +101,7 @@ def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
         rows.assign(**{column: random.random(600)}).to_csv(tmp_path / f"{table}.csv", index=False)
     options = {"format": Format(), "ahead": days(7), "keep": "promos"}
     lines = draft_project(tmp_path / "p", "p", sorted(tmp_path.iterdir()), "units", **options)
-    assert "Check: despite --keep, the forecast only sees the rows of promos" in "\n".join(lines)
+    assert "Check: despite --keep, the forecast only uses rows in promos" in "\n".join(lines)
 
 
 def test_concurrent_periods_are_reported(tmp_path):
@@ -118,7 +119,9 @@ def test_dates_among_times_count_from_the_end_of_their_day(tmp_path):
     orders = make_orders()
     opened, has_time = orders.ordered_at + pd.Timedelta("1min"), orders.index % 2 == 0
     tickets = orders[["customer_id"]].assign(opened_at=opened.where(has_time, opened.dt.floor("D")))
-    assert "without a time of day counts" in run_init(tmp_path, orders=orders, tickets=tickets)
+    assert "without a time of day is used only" in run_init(
+        tmp_path, orders=orders, tickets=tickets
+    )
     known = pd.read_parquet(tmp_path / "p/data/tickets.parquet").opened_at_end
     assert [*known.dt.tz_localize(None)] == [*opened.where(has_time, opened.dt.ceil("D"))]
 
@@ -166,7 +169,7 @@ def test_versions_without_a_start_are_not_events(tmp_path):
     output = run_init(
         tmp_path, orders=make_orders(), contracts=contracts.drop(columns="valid_from")
     )
-    assert "Not used: contracts, because its rows have valid_to, but no start" in output
+    assert "Not used: contracts, because it has an end time (valid_to) but no start" in output
 
 
 @pytest.mark.parametrize("values", [[0, 1], [False, True], ["no", "yes"], [*"abc"], [1, 2, 3]])
@@ -187,7 +190,7 @@ def test_another_zone_in_a_name_gets_a_warning(tmp_path, suffix):
     output = run_init(
         tmp_path, orders=make_orders().rename(columns={"ordered_at": f"time_{suffix}"})
     )
-    assert ("seems to name a time zone" in output) == (suffix not in ("utc", "first"))
+    assert ("suggests a time zone" in output) == (suffix not in ("utc", "first"))
 
 
 @pytest.mark.parametrize("form", ["%d-%b-%y %I.%M.%S.%f %p", "%Y年%m月%d日 %H:%M:%S"])

@@ -22,7 +22,7 @@ from tondo.features.values.frozen import structure
 
 def test_a_streamed_source_says_when_an_event_became_known() -> None:
     """The log writes that time into a column, which cannot be the one for when it happened."""
-    with pytest.raises(DefinitionError, match="'s' is streamed") as told:
+    with pytest.raises(DefinitionError, match="streaming source 's' cannot") as told:
         Source("s", table="lake.s", stream="s", event_time="t", available_at="t")
     assert "available_at=" in told.value.hint
     Source("s", table="lake.s", stream="s", event_time="t", available_at="known")
@@ -56,63 +56,64 @@ def asked(feature: Any) -> f.RequestView:
 
 WRONG: dict[str, tuple[Callable[[], object], str]] = {
     # What Python allows and the language cannot mean.
-    "v:asked is a bool": (lambda: view(f.mean(delay) == 3), "mean(col('x'))"),
+    "v:asked has unsupported type bool": (lambda: view(f.mean(delay) == 3), "mean(col('x'))"),
     "do not support operators": (lambda: view(f.mean(delay) - f.mean(n)), "ref('a') - ref('b')"),
     "do not support operators ": (lambda: view(1 / f.mean(delay)), "ref('a') - ref('b')"),
-    "aggregates a string": (lambda: view(f.last("delay")), "last(col('delay'))"),
-    "aggregates an aggregation": (lambda: view(f.mean(f.max(delay))), "col('…')"),
+    "column expression, not a string": (lambda: view(f.last("delay")), "last(col('delay'))"),
+    "aggregations cannot be nested": (lambda: view(f.mean(f.max(delay))), "col('…')"),
     "no truth value": (lambda: view(f.count().where(1 < delay < 5)), "& | ~"),
     "None is always null": (lambda: view(f.count().where(delay == None)), "is_null()"),  # noqa: E711
     "do not support in": (lambda: view(f.count().where("A" in f.col("carrier"))), "contains"),
     "do not support len()": (lambda: view(f.last(len(f.col("carrier")))), "length()"),
     "do not support loops": (lambda: view(sum(f.ref("few"))), "Remove the loop"),
     "when() is incomplete": (lambda: view(f.last(f.when(delay > 1).then(1))), "otherwise"),
-    "when() has only one of its two": (lambda: f.when(delay > 1, 1.0), "other value"),
+    "when() requires both": (lambda: f.when(delay > 1, 1.0), "then, otherwise"),
     "when() does not accept int": (lambda: view(f.last(f.when(1).then(n).otherwise(2))), "bool"),
-    "the expression is always null": (lambda: view(f.last(None)), "lit(None).cast(float)"),
-    "is_in('AA') needs a list": (lambda: f.col("carrier").is_in("AA"), "is_in(['a', 'b'])"),
-    "is_in('AA', 'UA') needs": (lambda: f.col("carrier").is_in("AA", "UA"), "is_in(['a', 'b'])"),
+    "expression that is always null": (lambda: view(f.last(None)), "lit(None).cast(float)"),
+    "is_in('AA') requires a list": (lambda: f.col("carrier").is_in("AA"), "is_in(['a', 'b'])"),
+    "is_in('AA', 'UA') requires": (lambda: f.col("carrier").is_in("AA", "UA"), "is_in(['a', 'b'])"),
     "substring() does not accept 0.5": (lambda: f.col("carrier").substring(0.5, 1), "int"),
     "hash_bucket() does not accept '7'": (lambda: n.hash_bucket("7"), "int >= 1"),
-    "clip(3, 1): the lower bound is above": (lambda: view(f.last(delay.clip(3, 1))), "Swap"),
-    "cannot be a constant": (lambda: view(f.last(at > datetime(2020, 1, 1))), "zone"),  # noqa: DTZ001
-    "100 operations deep": (lambda: view(f.last(reduce(add, [n] * 5_000))), "ref('…')"),
-    "has more than 10000": (lambda: view(f.last(reduce(lambda x, _: x + x, [n] * 40))), "ref"),
+    "clip(3, 1): the lower bound exceeds": (lambda: view(f.last(delay.clip(3, 1))), "Swap"),
+    "not supported as a constant": (lambda: view(f.last(at > datetime(2020, 1, 1))), "zone"),  # noqa: DTZ001
+    "100 levels of nesting": (lambda: view(f.last(reduce(add, [n] * 5_000))), "ref('…')"),
+    "10000 operations": (lambda: view(f.last(reduce(lambda x, _: x + x, [n] * 40))), "ref"),
     # Windows and other durations.
     "hours(1.5) is not a whole number": (lambda: f.hours(1.5), "smaller unit"),
     "hours('3') is not a whole number": (lambda: f.hours("3"), "int"),
     "over(3): 3 is not a duration": (lambda: f.count().over(3), "hours(3)"),
     "is not a duration": (lambda: f.count().over(f.days(10**8)), "days(7)"),
     "ttl=2 is not a duration": (lambda: view(f.count(), ttl=2), "days(7)"),
-    "exceeds the default hop": (lambda: view(f.count().over(f.hours(3)), hop=f.hours(1)), "most"),
+    "exceeds the maximum of": (lambda: view(f.count().over(f.hours(3)), hop=f.hours(1)), "most"),
     # Parts of aggregations.
     "already grouped by 'carrier'": (lambda: f.count().by("carrier").by("n"), "one column"),
-    "needs a list of numbers": (lambda: f.approx_quantiles(delay, ["p50"]), "[0.5, 0.9]"),
+    "requires a list of numbers": (lambda: f.approx_quantiles(delay, ["p50"]), "[0.5, 0.9]"),
     "top_k(k=None)": (lambda: f.top_k(delay, k=None), "k >= 1"),
     "v:asked: query_time()": (lambda: view(f.mean(f.query_time() - at)), "derived"),
     "v:asked: column 'dely' not found": (lambda: view(f.mean(f.col("dely"))), "delay"),
     # Types.
     "v:asked: > mixes float and time": (lambda: view(f.count().where(at > 1.5)), "seconds"),
     "v:asked: - mixes int and list": (lambda: view(f.ref("few") - 1), "Use scalars"),
-    "'n' is of type float": (lambda: replace(LANDINGS, sequence="n",
-                                             schema={"at": datetime, "n": float}), "int or str"),
-    "'delay' is of type float": (lambda: replace(LANDINGS, event_id=("n", "delay")), "int or str"),
+    "'n' of type float": (lambda: replace(LANDINGS, sequence="n",
+                                          schema={"at": datetime, "n": float}), "int or str"),
+    "'delay' of type float": (lambda: replace(LANDINGS, event_id=("n", "delay")), "int or str"),
     "'row' is not in its schema": (lambda: replace(LANDINGS, event_id=["n", "row"]), "columns"),
-    "event_id= is empty or has a duplicate": (lambda: replace(LANDINGS, event_id=["n", "n"]),
+    "event_id= must list one or more distinct": (lambda: replace(LANDINGS, event_id=["n", "n"]),
                                                 "once"),
     # Things of another kind.
-    "schema=['at'] is a list": (lambda: replace(LANDINGS, schema=["at"]), "Mapping"),
-    "None is neither a name": (lambda: f.Entity("e", key=None), "('a', 'b')"),
+    "schema=['at'] has invalid type list": (lambda: replace(LANDINGS, schema=["at"]), "Mapping"),
+    "a list of names, got None": (lambda: f.Entity("e", key=None), "('a', 'b')"),
     "'' is not a valid column name": (lambda: f.Entity("e", key=""), "name"),
-    "owner=3 is a int": (lambda: view(f.count(), owner=3), "str"),
-    "views=None is a NoneType": (lambda: f.FeatureService("s", None), "tuple or list"),
-    "key='other' is a str": (lambda: view(f.count()).as_("role", key="other"), "Mapping"),
+    "owner=3 has invalid type int": (lambda: view(f.count(), owner=3), "str"),
+    "views=None has invalid type NoneType": (lambda: f.FeatureService("s", None), "tuple or list"),
+    "key='other' has invalid type str": (
+        lambda: view(f.count()).as_("role", key="other"), "Mapping"),
     # What only shows among all definitions.
     "service 's': view 'w' not found": (lambda: library(f.FeatureService("s", ["w:*"])), "v"),
     "service 's': 'v' is not a feature": (lambda: library(f.FeatureService("s", ["v"])), "v"),
     "v@0123456789ab not found": (lambda: library(f.FeatureService("s", ["v@0123456789ab:few"])),
                                     "fingerprints of v"),
-    "r:asked: v has no feature 'x'": (lambda: library(asked(f.ref("v:x"))), "asked, few"),
+    "r:asked: view v has no feature 'x'": (lambda: library(asked(f.ref("v:x"))), "asked, few"),
     "r:asked: > mixes float and time": (lambda: library(asked(f.ref("v:asked") > f.col("limit"))),
                                         "seconds"),
 }  # fmt: skip

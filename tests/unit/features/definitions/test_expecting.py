@@ -92,7 +92,7 @@ def test_rules_do_not_change_what_a_view_means() -> None:
 @pytest.mark.parametrize(
     ("rules", "said"),
     [
-        ({"x": col("amount") + 1}, "not a condition"),
+        ({"x": col("amount") + 1}, "must be a boolean expression"),
         ({"x": col("amnt") > 1}, "column 'amnt' not found"),
         ({"x": query_time() > col("at")}, "the request time"),
     ],
@@ -102,7 +102,7 @@ def test_wrong_rules_are_refused(rules: Mapping[str, Any], said: str) -> None:
     """When they are defined."""
     with pytest.raises(DefinitionError, match=said):
         source(expect=rules)
-    with pytest.raises(DefinitionError, match="not a range"):
+    with pytest.raises(DefinitionError, match="not a valid .+ range"):
         Expect(daily=(9, 3))
 
 

@@ -48,7 +48,7 @@ def test_facts_hold_until_others_replace_them(tondo: Tondo, tmp_path: Path) -> N
     project.mkdir()
     (project / "definitions.py").write_text(DEFINITIONS)
     plan = tondo("apply", project, "--yes").out
-    assert "valid for all past times" in plan
+    assert "apply to all past timestamps" in plan
     now = datetime.now(UTC)
     times = [datetime(1950, 1, 1, tzinfo=UTC), now, now + timedelta(days=2)]
     csv.write_csv(pa.table({"id": ["a"] * 3, "event_time": times}), spine)
@@ -99,7 +99,7 @@ def test_a_model_learns_from_the_latest_facts(tmp_path: Path) -> None:
 )
 def test_what_needs_times_is_refused(more: dict[str, Any]) -> None:
     """The error says which column is missing."""
-    with pytest.raises(DefinitionError, match="no event_time="):
+    with pytest.raises(DefinitionError, match="requires event_time="):
         Source("customers", table="lake.customers", **more)
 
 
@@ -109,7 +109,7 @@ def test_what_needs_times_is_refused(more: dict[str, Any]) -> None:
 def test_facts_are_not_counted(feature: Any, ttl: int | None) -> None:
     """Every load would be counted again, and a window needs to know when something happened."""
     features = {"x": last(col("bad")) if feature is None else feature}
-    with pytest.raises(DefinitionError, match="facts that hold until they change"):
+    with pytest.raises(DefinitionError, match="has no event_time=, so v(:x)? cannot"):
         FeatureView("v", entity=Entity("c", key="id"), source=CUSTOMERS, features=features, ttl=ttl)
 
 

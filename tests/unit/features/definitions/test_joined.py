@@ -81,15 +81,15 @@ def test_an_earlier_meaning_keeps_the_features_that_it_was_joined_with() -> None
 @pytest.mark.parametrize(
     ("options", "what"),
     [
-        ({"joins": ["prices"]}, "joins= contains a str"),
+        ({"joins": ["prices"]}, "joins= must contain feature views, got str"),
         ({"joins": [PRICES, PRICES]}, "'prices' twice"),
-        ({"joins": [taste(seen())]}, "itself computed from joined rows"),
-        ({"joins": [RECENT], "keep": days(29)}, "deletes events"),
+        ({"joins": [taste(seen())]}, "nested joins are not supported"),
+        ({"joins": [RECENT], "keep": days(29)}, "does not retain events"),
         ({"schema": {"user": str, "at": "time"}}, "no such column"),
-        ({"schema": SEEN | {"item": str}}, "item: int, but have str"),
+        ({"schema": SEEN | {"item": str}}, "item: int, but the source has str"),
         ({"schema": SEEN | {"prices__n": int}}, "both a column and a joined feature"),
         ({"schema": SEEN | {"old": bool}, "before_image": "old"}, "before_image="),
-        ({"schema": {"user": str, "item": int}, "event_time": ""}, "has joins=, but no event_time"),
+        ({"schema": {"user": str, "item": int}, "event_time": ""}, "joins= requires event_time"),
     ],
 )
 def test_what_cannot_be_joined_is_refused(options: dict[str, Any], what: str) -> None:

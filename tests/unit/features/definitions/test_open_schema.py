@@ -111,9 +111,9 @@ def test_parts_that_differ_by_their_nulls_are_one_table(tmp_path: Path) -> None:
 def test_a_needed_column_keeps_its_file_out(tmp_path: Path) -> None:
     """A feature without its values would be wrong. Keys have the type of their entity."""
     lake = MemoryLake()
-    with pytest.raises(BadInput, match="days without a time zone"):
+    with pytest.raises(BadInput, match="dates without a time zone"):
         take(lake, tmp_path, {"day": None}, day=pa.array([date(2024, 5, 1)]))
-    with pytest.raises(BadInput, match="need 'raw', but no feature can read"):
+    with pytest.raises(BadInput, match="require column 'raw', but features cannot use type"):
         take(lake, tmp_path, {"raw": None}, raw=pa.array([[[1]]]))
     take(lake, tmp_path, {"user": "int"}, user=pa.array([1.0, None]))
     assert values(lake, "user") == [1, None]

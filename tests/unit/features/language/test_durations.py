@@ -305,7 +305,7 @@ def test_lengths_can_be_written_in_any_way() -> None:
 
 def test_a_timedelta_as_a_default_is_refused() -> None:
     """It would be served as microseconds. A plan warns about ``days(30)``, which is an int."""
-    with pytest.raises(f.DefinitionError, match="is a duration"):
+    with pytest.raises(f.DefinitionError, match="plain number, not a duration"):
         f.FeatureService("s", ["v:*"], defaults={"v:late": timedelta(30)})
 
 

@@ -70,9 +70,9 @@ def test_other_lists_are_refused(wrong: Any) -> None:
 @pytest.mark.parametrize(
     ("feature", "what", "hint"),
     [
-        (f.mean(f.col("embedding")), "mean does not accept the type list<float>", "last"),
-        (f.distinct(f.col("tags")), "distinct does not accept the type list<str>", "count"),
-        (f.last(f.col("embedding"), k=3), "would be a list of lists", "Remove k="),
+        (f.mean(f.col("embedding")), "mean does not support type list<float>", "last"),
+        (f.distinct(f.col("tags")), "distinct does not support type list<str>", "count"),
+        (f.last(f.col("embedding"), k=3), "would return a list of lists", "Remove k="),
         (f.count().by("tags"), "cannot group by a column of type list<str>", "Group by"),
     ],
 )
@@ -89,7 +89,7 @@ def test_what_lists_do_not_support_is_said_by_the_definition(
 
 def test_a_list_cannot_be_a_key() -> None:
     """Keys are single values."""
-    with pytest.raises(DefinitionError, match="has a list as its key"):
+    with pytest.raises(DefinitionError, match="cannot have a list as its key"):
         f.Entity("item", key="tags", type=list[str])
 
 

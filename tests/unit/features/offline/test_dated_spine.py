@@ -133,7 +133,7 @@ def test_features_of_several_entities_need_a_spine(tmp_path: Path) -> None:
     """Not even if the keys of one hold those of the other; nothing is written."""
     single = FeatureView("single", entity=Entity("b", key="b", type=int), source=LEFT,
                          features={"n": count()})  # fmt: skip
-    with pytest.raises(BadInput, match="need a, b and do not all belong to one entity"):
+    with pytest.raises(BadInput, match="must all belong to one entity, but they require a, b"):
         write_dated_spine(
             plan(VIEWS[0], single), MemoryLake(), DateRange(0, 1), tmp_path / "x.parquet"
         )

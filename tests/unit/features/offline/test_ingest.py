@@ -258,8 +258,8 @@ def test_unknown_columns_are_ignored_and_reported(lake: Lake, tmp_path: Path) ->
     [
         ("events.parquet", b"PAR1 and then nothing", BadInput, "cannot be read as Parquet"),
         ("events.csv", b"", BadInput, "events.csv is empty"),
-        ("events.csv", b"seats,seats\n1,2\n", BadInput, "two columns 'seats'"),
-        ("events.ndjson", b'{"carrier": "AA"}\n{oops\n', BadInput, "line 2: not JSON"),
+        ("events.csv", b"seats,seats\n1,2\n", BadInput, "two columns named 'seats'"),
+        ("events.ndjson", b'{"carrier": "AA"}\n{oops\n', BadInput, "line 2: invalid JSON"),
         ("events.ndjson", b"1\n", BadInput, "line 1: expected a JSON object"),
         ("events.json", b"[{}, 1]\n", BadInput, "object 2: expected a JSON object"),
     ],

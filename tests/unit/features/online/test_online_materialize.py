@@ -33,7 +33,7 @@ def test_concurrent_materialization_raises_conflict() -> None:
         store.write_head(version, 0, [(b"x", b"")], Head(7, 150, 160))
         bring(lake, store, 200)
 
-    with pytest.raises(Conflict, match="another materialization of view 'v' ran at the same time"):
+    with pytest.raises(Conflict, match="view 'v' was materialized concurrently by another process"):
         bring(lake, store, 100, start_heads=other_machine)
     assert [(v.number, v.cut) for v in store.versions(NAME)] == [(1, 200)]
     assert bring(lake, store, 300).version.number == 2

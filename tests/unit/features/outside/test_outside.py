@@ -187,7 +187,7 @@ def test_a_snapshot_that_is_gone_is_named(fresh: Outside, tmp_path: Path) -> Non
     grown(fresh, tmp_path / "warehouse")
     lose_the_past(fresh, tmp_path / "warehouse")
     kind, said = (
-        (DamagedData, "the rebuilt one has")
+        (DamagedData, "digest mismatch after rebuilding")
         if isinstance(fresh, Query)
         else (NotFound, str(made.snapshots[str(fresh)]) + "|changed or removed")
     )
@@ -208,7 +208,7 @@ def test_a_time_whose_iceberg_snapshot_has_expired_is_refused(tmp_path: Path, ex
     history = table.history()
     assert events.as_of((history[0].timestamp_ms - 1) * 1_000) == 0
     table.maintenance.expire_snapshots().by_id(history[expired].snapshot_id).commit()
-    with pytest.raises(NotFound, match="no longer has its snapshots"):
+    with pytest.raises(NotFound, match="no longer has a snapshot"):
         events.as_of(history[expired].timestamp_ms * 1_000)
     for entry in history[expired + 1 :]:
         assert events.as_of(entry.timestamp_ms * 1_000) == entry.snapshot_id
@@ -284,8 +284,8 @@ def spoil(path: Path) -> None:
 def test_a_missing_or_changed_column_is_found(at: Outside) -> None:
     """By its name, with the nearest one; by its type, with what the source declares."""
     for schema, kind, said in (
-        ({**SCHEMA, "shop": str}, Conflict, "has no column 'shop', which source 'payments'"),
-        ({**SCHEMA, "items": str}, BadInput, "is int32, but the source declares str"),
+        ({**SCHEMA, "shop": str}, Conflict, "has no column 'shop' .declared by source 'payments'"),
+        ({**SCHEMA, "items": str}, BadInput, "has type int32, but the source declares str"),
     ):
         with pytest.raises(kind, match=said):
             open_external(source(at, schema=schema)).check()

@@ -135,13 +135,13 @@ def test_what_a_text_leaves_out_can_be_told(
 @pytest.mark.parametrize(
     ("content", "what", "hint"),
     [
-        (CLEAN.replace("Łucja", "Lucja").encode("cp1252"), "line 3: not UTF-8 text", "Søren"),
+        (CLEAN.replace("Łucja", "Lucja").encode("cp1252"), "line 3: not valid UTF-8", "Søren"),
         (
             CLEAN.encode() + b"t3,\xff,1,1,t,2024-05-01T08:00:00Z\n",
             "line 4: invalid byte sequence",
             "Correct",
         ),
-        (CLEAN + "t3,Ada\n", "row 3: 2 fields instead of 6", "Quote values"),
+        (CLEAN + "t3,Ada\n", "row 3: found 2 fields, expected 6", "Quote values"),
         (CLEAN.replace("12.5", "free"), "'fee', row 1: 'free' is not float", "a number"),
         (CLEAN.replace("12.5", "#DIV/0!"), "'fee', row 1: '#DIV/0!' is not float", "a number"),
         (
@@ -178,7 +178,7 @@ def test_a_sign_that_nothing_proves_is_asked_for(tmp_path: Path) -> None:
     """In files with semicolons, 1.250 may mean 1250; another number can settle it."""
     path = saved(tmp_path, "ticket;fee\na;1.250\n")
     schema = {"ticket": "str", "fee": "float"}
-    with pytest.raises(BadInput, match=r"'1.250' can be read in two ways") as error:
+    with pytest.raises(BadInput, match=r"'1.250' is an ambiguous number") as error:
         read(path, schema)
     assert "--decimal" in error.value.hint
     assert read(path, schema, decimal=",") == [("a", 1250.0)]
@@ -245,7 +245,7 @@ def test_compressed_text_is_read(tmp_path: Path, suffix: str, codec: str) -> Non
 
 def test_two_columns_that_could_be_one_are_refused(tmp_path: Path) -> None:
     """The user has to rename one of them."""
-    with pytest.raises(BadInput, match="'FEE' and 'Fee': either could be 'fee'"):
+    with pytest.raises(BadInput, match="'FEE' and 'Fee' each match 'fee'"):
         read(saved(tmp_path, "FEE,Fee\n1,2\n"), {"fee": "float"})
 
 
@@ -263,7 +263,7 @@ def test_json_comes_in_lines_or_as_an_array(tmp_path: Path, indent: int | None) 
     for content in (array, lines, b"\xef\xbb\xbf" + array, b"\xef\xbb\xbf" + lines):
         assert read(saved(tmp_path, content, "a.json"), schema) == expected
     assert read(saved(tmp_path, gzip.compress(lines), "a.jsonl.gz"), schema) == expected
-    with pytest.raises(BadInput, match="object 2: not JSON"):
+    with pytest.raises(BadInput, match="object 2: invalid JSON"):
         read(saved(tmp_path, array[:-9], "a.json"), schema)
 
 
@@ -306,7 +306,7 @@ def test_json_has_numbers_that_are_none(tmp_path: Path) -> None:
     (nothing,), (least,) = read(path, {"fee": "float"})
     assert nothing != nothing
     assert least == float("-inf")
-    with pytest.raises(BadInput, match="line 1: not UTF-8 text"):
+    with pytest.raises(BadInput, match="line 1: not valid UTF-8"):
         read(saved(tmp_path, '{"name": "Søren"}\n'.encode("cp1252"), "a.jsonl"), {"name": "str"})
 
 
@@ -368,14 +368,14 @@ def test_a_sheet_is_found_by_its_rows_or_by_name(tmp_path: Path) -> None:
     book = write_workbook(tmp_path / "a.xlsx", {"Notes": [], "Sales": rows})
     assert read(book, times="UTC") == ROWS
     several = write_workbook(tmp_path / "b.xlsx", {"May": rows, "June": [header, ROWS[1]]})
-    with pytest.raises(BadInput, match="2 sheets with rows: May, June") as error:
+    with pytest.raises(BadInput, match="2 non-empty sheets: May, June") as error:
         read(several, times="UTC")
     assert "--sheet" in error.value.hint
     assert read(several, times="UTC", sheet="June") == ROWS[1:]
     with pytest.raises(BadInput, match="no sheet 'Jun'") as error:
         read(several, sheet="Jun")
     assert "June" in error.value.hint
-    with pytest.raises(BadInput, match="not a workbook"):
+    with pytest.raises(BadInput, match="not a valid workbook"):
         read(saved(tmp_path, "PK", "c.xlsx"))
 
 

@@ -64,7 +64,7 @@ def test_rows_that_contradict_their_folder_are_counted(tmp_path: Path) -> None:
     file.write_text("k,x\na,1\na,2\n")
     assert read(tmp_path, "k") == (["a", "a"], ())
     file.write_text("k,x\na,1\nb,2\n,3\n")
-    remarks = ("k is taken from the file, and differs from its folder k=a in 2 of the rows",)
+    remarks = ("column k in the file overrides the partition folder k=a in 2 of the rows",)
     assert read(tmp_path, "k") == (["a", "b", None], remarks)
     spine = WholeFiles.of(data_files([tmp_path]), SCHEMA, Format())
     assert pa.concat_tables(spine.tables())["k"].to_pylist() == ["a", "b", None]

@@ -79,7 +79,7 @@ def test_json_fields_that_appear_late(tmp_path: Path, monkeypatch: pytest.Monkey
     (tmp_path / "a.json").write_text(json.dumps(objects))
     rows, remarks = read(tmp_path / "a.json")
     assert [row["fee"] for row in rows] == [None, None, 1.5]
-    assert "skipped 'Year', which" in remarks
+    assert "skipped 'Year' (not present" in remarks
 
 
 def test_json_after_the_end_of_an_array(tmp_path: Path) -> None:
@@ -88,7 +88,7 @@ def test_json_after_the_end_of_an_array(tmp_path: Path) -> None:
     path.write_text('[{"shop": "a"}]\n[]\n[{"shop": "b"}],[{"shop": "c"}];\n')
     assert [row["shop"] for row in read(path)[0]] == ["a", "b", "c"]
     path.write_text('[{"shop": "a"}]\n{"shop": "b"}\n')
-    with pytest.raises(BadInput, match="more objects after the end"):
+    with pytest.raises(BadInput, match="extra objects after the JSON array"):
         read(path)
 
 
@@ -97,4 +97,4 @@ def test_csv_rows_with_values_only_in_other_columns(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("shop,fee,clerk\na,1,ann\n,,\n,,bob\nb,2,cy\n")
     rows, remarks = read(tmp_path / "a.csv", {"shop": "str", "fee": "float"})
     assert len(rows) == 2
-    assert remarks == "a.csv: skipped row 3 with values only in columns that are not read"
+    assert remarks == "a.csv: skipped row 3 with values only in ignored columns"

@@ -114,7 +114,7 @@ def test_a_category_that_sums_the_others_is_loaded_with_a_remark(tmp_path: Path)
 def test_a_damaged_last_row_is_refused(tmp_path: Path, end: str) -> None:
     """A file that was cut off does not pass for one with a footer."""
     (tmp_path / "a.csv").write_text("\n".join([HEADER, *LINES, end]))
-    with pytest.raises(BadInput, match=r"row 13: \d fields? instead of 5"):
+    with pytest.raises(BadInput, match=r"row 13: found \d fields?, expected 5"):
         list(TypedRows.of(data_file(tmp_path / "a.csv"), {"sale": "str"}, Format()).tables())
 
 

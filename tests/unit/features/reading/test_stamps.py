@@ -72,7 +72,7 @@ def test_numbers_since_1970_stay_as_they_are() -> None:
     ("values", "why"),
     [
         ([202407080910, 202407090910, 202402300910], "row 3: 202402300910 does not match"),
-        ([201107080910], "YYYYMMDDhhmm or as YYMMDDhhmmss"),
+        ([201107080910], "YYYYMMDDhhmm and YYMMDDhhmmss"),
         ([20240708091011124.0], "stored as a float"),
         ([2024070809.0, None], "may be a Unix timestamp"),
     ],

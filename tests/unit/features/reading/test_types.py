@@ -67,18 +67,18 @@ def test_a_value_with_one_meaning_is_converted(values: Any, dtype: str, expected
 @pytest.mark.parametrize(
     ("values", "dtype", "told"),
     [
-        (pa.array([7]), "str", "'x' is int64, but the source declares str"),
+        (pa.array([7]), "str", "'x' has type int64, but the source declares str"),
         (pa.array([1.5]), "int", "row 1: 1.5 is not int"),
         (pa.array([1e17]), "int", "is not int"),
         (pa.array([Decimal("19.5")]), "int", "'19.5' is not int"),
         (pa.array([2**53 + 1]), "float", "9007199254740993 is too large for a float"),
         (pa.array([0, 2]), "bool", "2 is not bool"),
-        (pa.array([b"\xff"]), "str", "bytes that are not text"),
-        (pa.array([date(2025, 1, 1)]), "time", "days without a time zone"),
+        (pa.array([b"\xff"]), "str", "contains invalid UTF-8"),
+        (pa.array([date(2025, 1, 1)]), "time", "dates without a time zone"),
         (pa.array([datetime(2025, 1, 1)]), "time", "times without a time zone"),  # noqa: DTZ001
-        (pa.array([7]), "time", "row 1: 7 is not time, or its unit is unclear"),
-        (pa.array(["9" * 25]), "time", "is not time"),
-        (pa.array([2**60], pa.timestamp("us", "UTC")), "time", "row 1: the time is not in the"),
+        (pa.array([7]), "time", "row 1: 7 is not a valid timestamp, or its unit is ambiguous"),
+        (pa.array(["9" * 25]), "time", "is not a valid timestamp"),
+        (pa.array([2**60], pa.timestamp("us", "UTC")), "time", "row 1: timestamp out of range"),
         (pa.array(["1", "4758E59000"]), "float", "row 2: '4758E59000' is too large for a float"),
         (pa.array([SECONDS, SECONDS * 1_000]), "time", "row 2: 1735689600000"),
         (pa.array(["[1, 2"]), "list<float>", "'[1, 2' is not a list"),
@@ -149,7 +149,7 @@ def test_a_time_is_never_guessed(text: str, written: dict[str, str], option: str
 @pytest.mark.parametrize("number", [2**60, -(2**60), float("inf")])
 def test_a_number_beyond_all_times_is_refused(number: float) -> None:
     """A unit that is set is used, unless the result would not be a time."""
-    with pytest.raises(BadInput, match="is not time in s"):
+    with pytest.raises(BadInput, match="is not a valid timestamp in unit s"):
         read(pa.array([number]), "time", times="s")
 
 

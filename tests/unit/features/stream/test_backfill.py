@@ -78,7 +78,7 @@ def test_features_need_no_rows_that_have_gone() -> None:
     tap = Entity("tap", key="tap")
     FeatureView("good", entity=tap, source=kept, features={"n": count().over(days(28))})
     for name, feature in {"n": count().over(days(30)), "l": last(col("litres"))}.items():
-        with pytest.raises(DefinitionError, match=f"bad:{name} counts events"):
+        with pytest.raises(DefinitionError, match=f"bad:{name} requires more history"):
             FeatureView("bad", entity=tap, source=kept, features={name: feature})
 
 
@@ -92,4 +92,4 @@ def test_a_day_is_said_to_be_in_utc_if_the_source_is_local(tmp_path: Path) -> No
     assert not replace_range(MemoryLake(), TAPS, [file], day, clock=CLOCK).remarks
     with pytest.raises(BadInput) as refusal:
         replace_range(MemoryLake(), local, [file], (START - DAY, START), clock=CLOCK)
-    assert "2024-12-31 is a day in UTC" in refusal.value.hint
+    assert "2024-12-31 is interpreted as a UTC day" in refusal.value.hint

@@ -163,7 +163,7 @@ def test_two_processors_do_not_mix_their_states(tmp_path: Path) -> None:
         command = [sys.executable, "-c", script, str(tmp_path)]
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         subprocess.run(command, check=True, env=environment, timeout=60)
-        with pytest.raises(Conflict, match="from 1 to 5"):
+        with pytest.raises(Conflict, match="from offset 1 to 5"):
             checkpoint.save(2, {VIEW: [(b"a", b"2")]})
         with pytest.raises(Conflict):
             checkpoint.drop(VIEW)

@@ -150,7 +150,7 @@ def test_a_missing_segment_is_damage(tmp_path: Path) -> None:
         assert reader.read(0, int(second.stem), 1)[0].offset == int(second.stem)
         assert reader.offset_at(0, 0) == int(second.stem)
     third.unlink()
-    with pytest.raises(DamagedData, match="starts at a different event"):
+    with pytest.raises(DamagedData, match="gap in the log after segment"):
         opened(tmp_path).read(0, int(second.stem), 40)
 
 

@@ -54,7 +54,7 @@ def test_a_position_tells_what_was_passed(bench: Bench) -> None:
     bench.processor.catch_up(1, NOW + 100)
     bench.again()
     assert bench.head() == Head(1, NOW + 1, NOW + 500)
-    with pytest.raises(NotFound, match="no event 4"):
+    with pytest.raises(NotFound, match="event 4 not found"):
         bench.processor.catch_up(5, 0)
 
 

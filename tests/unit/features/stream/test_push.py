@@ -52,12 +52,12 @@ def test_one_event_or_many() -> None:
 @pytest.mark.parametrize(
     ("body", "lines", "told"),
     [
-        (b"", False, "not JSON"),
-        (b"{", False, "not JSON"),
+        (b"", False, "not valid JSON"),
+        (b"{", False, "not valid JSON"),
         (b"[]", False, "no event"),
         (b'{"events":[]}', False, "no event"),
         (b"\n", True, "no event"),
-        (b'{"k":"a"}\n{"k":', True, "line 2 is not JSON"),
+        (b'{"k":"a"}\n{"k":', True, "line 2 is not valid JSON"),
         (b'[{"k":"a"},7]', False, "row 2 is not a JSON object"),
         (b'{"k":"a","x":1,"x":2}', False, "duplicate key 'x'"),
         (b'{"events":[{"k":"a"}],"events":[{"k":"b"}]}', False, "duplicate key 'events'"),
@@ -97,7 +97,7 @@ def test_events_are_read_as_files_are() -> None:
         ({"colour": "red"}, "row 2: unknown field 'colour'"),
         ({"at": "2023-11-14T22:13:20"}, "'at', row 2: '2023-11-14T22:13:20' has no time zone"),
         ({"at": None}, "row 2: 'at' is missing"),
-        ({"at": 5}, "'at', row 2: 5 is not time"),
+        ({"at": 5}, "'at', row 2: 5 is not a valid timestamp"),
         ({"known": "2023-11-17T00:00:00Z"}, "row 2: 'known' is too far in the future"),
     ],
 )

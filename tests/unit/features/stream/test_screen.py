@@ -134,7 +134,7 @@ def test_a_source_that_cannot_be_streamed_is_refused() -> None:
     """Without a stream, or a column of its own for when an event became known."""
     with pytest.raises(DefinitionError, match="no stream"):
         EventClassifier(source(stream=None), 0, quarantined={})
-    with pytest.raises(DefinitionError, match="became known"):
+    with pytest.raises(DefinitionError, match="both event_time= and available_at="):
         EventClassifier(source(available_at="at"), 0, quarantined={})
 
 

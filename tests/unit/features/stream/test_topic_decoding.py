@@ -51,7 +51,7 @@ def client(registry: SchemaRegistry) -> SchemaRegistryClient:
     [
         (b"nonsense", "cannot be read", {}),
         (b"", "cannot be read", {}),
-        ([1], "not an object", {}),
+        ([1], "must be an object", {}),
         (b"\0\0\0\0\7", "stream.registry_url", {}),
         ({"id": "x", "at": AT}, "column 'id': 'x' is not int. Write", {"at": AT * 1_000}),
         ({"id": 1, "at": "2025-01-01 10:00"}, 'times="Europe/Berlin", or', {"id": 1}),
@@ -134,7 +134,7 @@ def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> N
     assert convert([message({}, envelope)])[0][0]["kafka.key"] == "1"
     assert convert([message({}, b"")])[0][0]["kafka.key"] is None
     for data in (b"\xc8", (200).to_bytes(8, "big")):
-        assert "neither UTF-8" in convert([message({}, data)])[0][0][PROBLEM]
+        assert "must be UTF-8" in convert([message({}, data)])[0][0][PROBLEM]
 
 
 def test_json_schema_references_keep_units(registry: SchemaRegistry, client: Any) -> None:

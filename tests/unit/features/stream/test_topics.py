@@ -217,8 +217,8 @@ def test_offsets_that_go_back_stop_the_stream(written):
             pipeline.drain()
     for start, error in {
         "": "moved backward",
-        "earliest": "twice",
-        "0:99": "0 to 13",
+        "earliest": "create duplicates",
+        "0:99": "between 0 and 13",
         "x": "not a",
     }.items():
         with pytest.raises(BadInput, match=error):
@@ -264,7 +264,7 @@ def test_a_renamed_source_does_not_copy_the_topic_again(is_appended):
     first_log, pipeline.log = pipeline.log, FailingLog(1, pipeline.clock)
     pipeline.operate("restart")
     pipeline.topic.produce("good", 1)
-    with pytest.raises(Stopped, match="from the source orders"):
+    with pytest.raises(Stopped, match="from source orders"):
         pipeline.drain()
     pipeline.feeds[0].resume("0:2")
     pipeline.drain()
@@ -272,7 +272,7 @@ def test_a_renamed_source_does_not_copy_the_topic_again(is_appended):
     pipeline.topic.produce("good", 1)
     for _ in range(2):
         pipeline.operate("restart")
-        with pytest.raises(Stopped, match="from the source sales"):
+        with pytest.raises(Stopped, match="from source sales"):
             pipeline.drain()
     pipeline.feeds[0].resume("0:3")
     assert pipeline.drain().report()["unread"] == 0
@@ -326,7 +326,7 @@ def test_losses_around_a_recreated_topic_are_counted():
     pipeline.feeds[0].resume("earliest")
     report = pipeline.drain().report()
     assert (report["messages"], report["unread"]) == (101, 34)
-    assert "30 offsets of the old topic were not read. offsets 0 to 3" in report["alert"]
+    assert "30 offsets in the old topic were never read. offsets 0 to 3" in report["alert"]
 
 
 def test_a_run_of_late_messages_raises_an_alert():
@@ -334,7 +334,7 @@ def test_a_run_of_late_messages_raises_an_alert():
     pipeline = Pipeline(source=replace(SOURCE, lateness=days(1)))
     pipeline.topic.produce("good", 100)
     pipeline.clock.advance(days(2))
-    assert "in a row were late" in pipeline.drain().report()["alert"]
+    assert "consecutive messages were late" in pipeline.drain().report()["alert"]
 
 
 def test_a_gap_is_reported_until_it_is_acknowledged():
