@@ -26,14 +26,14 @@ _MIN_TIMESTAMP = 10**14
 _Operation = Callable[[Any, Any], Any]
 
 
-def plain(number: Any) -> Any:
+def to_plain_number(number: Any) -> Any:
     """Converts a duration to a plain ``int`` or ``float``; returns other values unchanged."""
     if isinstance(number, Duration):
         return int(number)
     return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
 
 
-def without_float_noise(length: Any) -> Any:
+def remove_float_noise(length: Any) -> Any:
     """Removes floating-point error, so that ``hours(1) * 1.1`` equals ``minutes(66)``."""
     if isinstance(length, float) and is_multiple(abs(length), 1):
         return float(round(length))
@@ -52,13 +52,13 @@ def _unit(number: Any) -> int:
 
 def _sum(operation: _Operation, a: Any, b: Any) -> Any:
     """Applies ``+``, ``-`` or ``%``, preserving the unit."""
-    result = operation(plain(a), plain(b))
+    result = operation(to_plain_number(a), to_plain_number(b))
     is_time = any(not is_duration(each) and each >= _MIN_TIMESTAMP for each in (a, b))
     return result if is_time else _with_unit(result, max(_unit(a), _unit(b)))
 
 
 def _product(operation: _Operation, a: Any, b: Any) -> Any:
-    result = operation(plain(a), plain(b))
+    result = operation(to_plain_number(a), to_plain_number(b))
     length, factor = (a, b) if is_duration(a) else (b, a)
     if is_duration(factor):  # an integer is too large to pass for a number of seconds
         return DurationPower(result) if isinstance(result, float) else result
@@ -66,7 +66,7 @@ def _product(operation: _Operation, a: Any, b: Any) -> Any:
 
 
 def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
-    result = operation(plain(a), plain(b))
+    result = operation(to_plain_number(a), to_plain_number(b))
     if operation is operator.truediv and not is_duration(a) and 0 < abs(a) < SECOND:
         return DurationPower(result)  # a larger number may be a length or a time in µs
     return result if is_duration(b) else _with_scaled_unit(result, a, float(b))
@@ -108,12 +108,12 @@ def _as_operand(value: Any, other: Any) -> Any:
     if _numpy_kind(other):
         import numpy as np
 
-        return np.timedelta64(round(plain(value)), "us")
-    return timedelta(microseconds=plain(value)) if isinstance(other, date) else value
+        return np.timedelta64(round(to_plain_number(value)), "us")
+    return timedelta(microseconds=to_plain_number(value)) if isinstance(other, date) else value
 
 
 def _apply_without_unit(operation: _Operation, a: Any, b: Any) -> Any:
-    return operation(plain(a), plain(b))
+    return operation(to_plain_number(a), to_plain_number(b))
 
 
 class _Arithmetic:
@@ -138,30 +138,30 @@ class _Arithmetic:
     __divmod__, __rdivmod__ = _operator_methods(_apply_without_unit, divmod)
 
     def __hash__(self) -> int:
-        return hash(plain(self))
+        return hash(to_plain_number(self))
 
     __pow__ = _operator_methods(_apply_without_unit, operator.pow)[0]
 
     def __neg__(self) -> Any:
-        return _with_unit(-plain(self), _unit(self))
+        return _with_unit(-to_plain_number(self), _unit(self))
 
     def __pos__(self) -> Any:
         return self
 
     def __abs__(self) -> Any:
-        return _with_unit(abs(plain(self)), _unit(self))
+        return _with_unit(abs(to_plain_number(self)), _unit(self))
 
     def __floor__(self) -> Any:
-        return _with_unit(math.floor(plain(self)), _unit(self))
+        return _with_unit(math.floor(to_plain_number(self)), _unit(self))
 
     def __ceil__(self) -> Any:
-        return _with_unit(math.ceil(plain(self)), _unit(self))
+        return _with_unit(math.ceil(to_plain_number(self)), _unit(self))
 
     def __trunc__(self) -> Any:
-        return _with_unit(math.trunc(plain(self)), _unit(self))
+        return _with_unit(math.trunc(to_plain_number(self)), _unit(self))
 
     def __round__(self, digits: Any = None) -> Any:
-        return _with_unit(round(plain(self), digits), _unit(self))
+        return _with_unit(round(to_plain_number(self), digits), _unit(self))
 
 
 class Duration(_Arithmetic, int):
@@ -205,7 +205,7 @@ class DurationPower(float):
 
     def __mul__(self, other: Any) -> Any:
         return (
-            self._wrap_result(float(self) * plain(other), other)
+            self._wrap_result(float(self) * to_plain_number(other), other)
             if isinstance(other, Real)
             else NotImplemented
         )
@@ -303,13 +303,13 @@ def _register_with_yaml() -> None:
     for dumper in (yaml.representer.SafeRepresenter, yaml.SafeDumper, yaml.Dumper):
         for kind in (Duration, ScaledDuration, DurationPower):
             dumper.add_representer(
-                kind, lambda representer, value: representer.represent_data(plain(value))
+                kind, lambda representer, value: representer.represent_data(to_plain_number(value))
             )
 
 
 def duration(us: int) -> str:
     """Formats a duration in its largest whole unit, such as ``90min``."""
-    us = plain(us)
+    us = to_plain_number(us)
     for unit, size in {"d": DAY, "h": HOUR, "min": MINUTE, "s": SECOND, "ms": MILLISECOND}.items():
         if us % size == 0:
             return f"{us // size}{unit}"

@@ -43,7 +43,7 @@ def read_table(
     paths = [paths] if isinstance(paths, str | Path) else paths
     parts = []
     for file in data_files(paths):
-        table, remarks = _read(_open(file, schema, options))
+        table, remarks = _read_with_warnings(_open_typed_rows(file, schema, options))
         parts.append(table)
         for text in remarks:
             warnings.warn(text, stacklevel=3)
@@ -76,8 +76,8 @@ def read_files(
     parts, remarks = {}, [*omission_remarks(paths)]
     headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:
-        rows = _open(file, schema, options)
-        parts[file.path], file_remarks = _read(rows)
+        rows = _open_typed_rows(file, schema, options)
+        parts[file.path], file_remarks = _read_with_warnings(rows)
         remarks += file_remarks
         for column, header in rows.names.items():
             headers[column][str(file.path)] = header
@@ -85,12 +85,14 @@ def read_files(
     return parts, [*remarks, *range_remarks(parts)]
 
 
-def _open(file: DataFile, schema: Mapping[str, Any], options: Mapping[str, Any]) -> TypedRows:
+def _open_typed_rows(
+    file: DataFile, schema: Mapping[str, Any], options: Mapping[str, Any]
+) -> TypedRows:
     types = {name: dtype_of(kind) for name, kind in schema.items()}
     return TypedRows.of(file, types, Format(**options))
 
 
-def _read(rows: TypedRows) -> tuple[pa.Table, list[str]]:
+def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
     file, schema = rows.file, rows.schema
     # A JSON file has no header: an object may omit any field.
     if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):

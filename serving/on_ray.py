@@ -36,8 +36,8 @@ from tondo.serving.capacity.dedicated_replicas import (
     DedicatedAppStatus,
     ReplicaGroup,
     ReplicaResources,
-    path_of,
-    route_of,
+    dedicated_route_prefix,
+    tier_path_prefix,
 )
 from tondo.serving.capacity.node_pools import FOR_SERVING, POOL
 from tondo.serving.errors import Unavailable
@@ -250,11 +250,11 @@ def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict
 def _target(
     deployment: Any, build: BuildReplica, group: ReplicaGroup, are_asked: bool
 ) -> serve.RunTarget:
-    route: str | None = path_of(group) or "/"
+    route: str | None = tier_path_prefix(group) or "/"
     if isinstance(group, str):
         # The replicas stay when only the route changes, and the model need not be loaded again.
         deployment = with_fixed_version(deployment)
-        route = route_of(group) if are_asked else None
+        route = dedicated_route_prefix(group) if are_asked else None
     return serve.RunTarget(deployment.bind(build, group), app_name(group), route)
 
 

@@ -47,7 +47,7 @@ from tondo.serving.models.model import (
     LoadedModel,
     ScoreResult,
     Version,
-    on_arm,
+    with_arm,
 )
 from tondo.serving.models.suspension import WatchedModels
 from tondo.serving.prediction_logs.records import PredictionEntry
@@ -267,7 +267,7 @@ class Predictor:
         if scored.degradation.level and arm != SHADOW:
             self._check_degradation(name if arm == CURRENT else model_of(name), scored)
         latency_us = self._record_latency(name, started)
-        version = on_arm(model.version, arm)
+        version = with_arm(model.version, arm)
         self._log.record(
             PredictionEntry(request_id, version, model.plan, rows, now, scored, latency_us)
         )
@@ -511,7 +511,7 @@ def _describe_model(
         return description
     return {
         **description,
-        **on_arm(model.version, desired.arm).data(),
+        **with_arm(model.version, desired.arm).data(),
         "answer": model.answer.data(),
         "service": model.plan.service,
         "entities": {key.name: key.dtype for key in model.plan.keys},

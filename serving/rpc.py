@@ -29,7 +29,7 @@ from tondo.serving.web.problem import reason_of, status_of
 MAX_IN_FLIGHT = 512
 _MAX_REASON_LENGTH = 2_000
 """The maximum error message length, since gRPC sends errors in a size-limited header."""
-_CODES = {
+_GRPC_STATUS_CODES = {
     400: grpc.StatusCode.INVALID_ARGUMENT,
     401: grpc.StatusCode.UNAUTHENTICATED,
     403: grpc.StatusCode.PERMISSION_DENIED,
@@ -47,11 +47,11 @@ _OPTIONS = (
 )
 
 
-def _live(predictor: Predictor, call: Call) -> Any:
+def _handle_live(predictor: Predictor, call: Call) -> Any:
     return messages.ServerLiveResponse(live=True)
 
 
-def _ready(predictor: Predictor, call: Call) -> Any:
+def _handle_ready(predictor: Predictor, call: Call) -> Any:
     return messages.ServerReadyResponse(ready=not predictor.loaded.refused)
 
 
@@ -78,8 +78,8 @@ def _infer(predictor: Predictor, call: Call) -> Any:
 
 
 OPERATIONS = {
-    "ServerLive": ServedOperation("grpc_live", _live, is_open=True, is_cheap=True),
-    "ServerReady": ServedOperation("grpc_ready", _ready, is_open=True, is_cheap=True),
+    "ServerLive": ServedOperation("grpc_live", _handle_live, is_open=True, is_cheap=True),
+    "ServerReady": ServedOperation("grpc_ready", _handle_ready, is_open=True, is_cheap=True),
     "ServerMetadata": ServedOperation("grpc_server", _server_metadata, is_cheap=True),
     "ModelReady": ServedOperation("grpc_model_ready", _model_ready, is_cheap=True),
     "ModelMetadata": ServedOperation("grpc_metadata", _metadata, is_cheap=True),
@@ -130,7 +130,7 @@ class RpcServer:
         try:
             return await self._handler.handle(call)
         except Exception as error:
-            code = _CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
+            code = _GRPC_STATUS_CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
             log_id = ("x-request-id", call.id)
             await context.abort(code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (log_id,))
 
@@ -148,7 +148,7 @@ def _to_http_call(operation: ServedOperation, message: Any, context: Any) -> Cal
     return Call(path, headers, message, operation=operation)
 
 
-_CONTENTS = {
+_CONTENT_FIELDS = {
     "BOOL": "bool_contents",
     **dict.fromkeys(("INT8", "INT16", "INT32"), "int_contents"),
     "INT64": "int64_contents",
@@ -217,7 +217,7 @@ def _tensor_to_dict(tensor: Any, raw: bytes | None) -> dict[str, Any]:
     data = {"name": tensor.name, "datatype": tensor.datatype, "shape": list(tensor.shape)}
     if raw is not None:
         return {**data, "parameters": {"binary_data_size": len(raw)}}
-    field_name = _CONTENTS.get(tensor.datatype)
+    field_name = _CONTENT_FIELDS.get(tensor.datatype)
     return {**data, "data": list(getattr(tensor.contents, field_name))} if field_name else data
 
 

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.creations import record
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
@@ -65,7 +65,7 @@ class Spine:
     """
 
     table: str | Source
-    time: str = ARRIVED
+    time: str = ARRIVAL_COLUMN
     label: Expr | str | Mapping[str, Expr | str] = ""
     where: Expr | None = None
     served: str = ""
@@ -326,7 +326,7 @@ class CanvasModel:
             return
         half_life = validate_duration(self.family, "half_life", self.half_life, SECOND)
         set_fields(self, half_life=half_life)
-        if self.spine.time == ARRIVED:
+        if self.spine.time == ARRIVAL_COLUMN:
             raise DefinitionError(
                 f"{self.family} has a half_life, but its spine has no time column",
                 "Set the timestamp column with Spine(time=…), or remove half_life.",
@@ -352,7 +352,7 @@ class CanvasModel:
             )
         if not all(0 < level < 1 for level in self.quantiles):
             raise DefinitionError(f"{self.family}: quantiles must be between 0 and 1")
-        if self.spine.time == ARRIVED and not self.split.columns:
+        if self.spine.time == ARRIVAL_COLUMN and not self.split.columns:
             raise DefinitionError(
                 f"{self.family} splits its rows by time, but its spine has no time column",
                 "Set the timestamp column with Spine(time=…), or use a RandomSplit.",

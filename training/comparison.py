@@ -23,7 +23,7 @@ from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
-from tondo.training.paired import Predictions, chance_margin, jackknife_groups
+from tondo.training.paired import Predictions, jackknife_groups, significance_margin
 from tondo.training.progress import Progress
 from tondo.training.promotion import Margin, Numbers, no_margin
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
@@ -156,7 +156,7 @@ def compare_with_champion(
         if (level := model.gates.significance) is None:
             return 0.0
         groups = jackknife_groups(model, test.table)[unseen]
-        return chance_margin(metric, candidate, champion_predictions, groups, level)
+        return significance_margin(metric, candidate, champion_predictions, groups, level)
 
     comparison = Comparison(measure(champion_predictions.outcomes, champion_answer), margin=margin)
     if answer.kind == "values":
@@ -214,7 +214,7 @@ def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> 
     """Returns the indexes of test rows the champion has not seen, and whether that is certain."""
     if seen_rows is None:
         return np.arange(len(test.label)), True
-    is_seen, is_certain = seen_rows.among(model, test.table)
+    is_seen, is_certain = seen_rows.seen_mask(model, test.table)
     if test.group is not None:  # a query is ranked as a whole
         is_seen = np.isin(test.group, test.group[is_seen])
     return np.flatnonzero(~is_seen), is_certain

@@ -14,7 +14,7 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.metrics import Outcomes, levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.paired import Predictions, advantage, chance_margin, jackknife_groups
+from tondo.training.paired import Predictions, advantage, jackknife_groups, significance_margin
 from tondo.training.training_rows import concat_splits, recency_weights
 
 _SIGNIFICANCE = 0.05
@@ -75,7 +75,7 @@ def check_against_constant(
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
 
     def is_significant(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
-        return lead(predictions, other) > chance_margin(
+        return lead(predictions, other) > significance_margin(
             metric, predictions, other, groups, _SIGNIFICANCE
         )
 

@@ -19,7 +19,7 @@ from tondo.training.package.digest import tree_digest
 from tondo.training.package.package import BASELINE
 
 
-def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
+def with_legacy_baseline(package: Package, dataset: Dataset) -> Package:
     """Rewrites a new package's baselines in the legacy format and reloads the package."""
     parts = [_load(package.path / part) for part in package.parts]
     for member in (package, *parts):

@@ -11,10 +11,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.training_set import load_training_set
-from tondo.training.learned_rows import identities, identity_columns
+from tondo.training.learned_rows import identity_columns, row_identity_keys
 from tondo.training.spine import LABEL
 
 _MIN_ROWS = 30
@@ -63,7 +63,7 @@ def _shared_labels(
         return None
     columns, time = identity_columns(before, after), sets[0].time_column
     # Without a timestamp, the same key may refer to a later event with a different label.
-    if not columns or (needs_time and (time == ARRIVED or time not in columns)):
+    if not columns or (needs_time and (time == ARRIVAL_COLUMN or time not in columns)):
         return None
     if LABEL not in before.column_names or LABEL not in after.column_names:
         return None
@@ -80,7 +80,7 @@ def _shared_labels(
 
 def _unique_rows(spine: pa.Table, columns: list[str], name: str) -> pa.Table:
     """Returns the row keys that occur exactly once, with their row index in ``{name}_min``."""
-    rows = pa.table({"id": identities(spine, columns), name: np.arange(spine.num_rows)})
+    rows = pa.table({"id": row_identity_keys(spine, columns), name: np.arange(spine.num_rows)})
     groups = rows.group_by("id").aggregate([(name, "min"), (name, "count")])
     return groups.filter(pc.equal(groups[f"{name}_count"], 1))
 

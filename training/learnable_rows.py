@@ -71,7 +71,7 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
         )
 
 
-def rows_of_split(model: CanvasModel, rows: pa.Table) -> pa.Table:
+def drop_rows_outside_splits(model: CanvasModel, rows: pa.Table) -> pa.Table:
     """Drops rows outside all splits, so that unused rows do not invalidate cached results."""
     return pa.concat_tables(split_rows(model, rows).values())
 

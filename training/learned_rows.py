@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import EntitySplit, is_in_split
@@ -50,13 +50,13 @@ class SeenRows:
     training_set: TrainingSet | None = None
     is_imported: bool = False
 
-    def among(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
+    def seen_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         """Returns a mask of the rows used in training, and whether the mask is certain."""
         training_set, time = self.training_set, model.spine.time
         if training_set is not None:
             time = training_set.time_column
         # Arrival times cannot be compared with the periods of a time split.
-        has_time = time in rows.column_names and (time != ARRIVED or self.is_imported)
+        has_time = time in rows.column_names and (time != ARRIVAL_COLUMN or self.is_imported)
         if self.until is not None and has_time:
             # Rows before the training period count too, since the model has seen their future.
             return _timestamps(rows, time) < self.until, not self.is_imported
@@ -130,7 +130,9 @@ def _in_training_set(
 
 def _match_rows(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
     """Returns a mask of the rows that match any row of ``others`` on the given columns."""
-    return np.asarray(pc.is_in(identities(rows, columns), identities(others, columns)), np.bool_)
+    return np.asarray(
+        pc.is_in(row_identity_keys(rows, columns), row_identity_keys(others, columns)), np.bool_
+    )
 
 
 def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
@@ -139,12 +141,12 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
         field.name
         for field in spine.schema
         if field.name in rows.column_names
-        and field.name not in (LABEL, ARRIVED)
+        and field.name not in (LABEL, ARRIVAL_COLUMN)
         and not pa.types.is_nested(field.type)
     ]
 
 
-def identities(rows: pa.Table, columns: Sequence[str]) -> Any:
+def row_identity_keys(rows: pa.Table, columns: Sequence[str]) -> Any:
     """Returns a string key for each row, built from the given columns."""
     texts = []
     for column in rows.select(columns).columns:

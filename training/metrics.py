@@ -52,8 +52,8 @@ def _as_measure(formula: Callable[[Floats, Floats], float | None]) -> Measure:
 
 
 _REGRESSION_METRICS: dict[str, Measure] = {
-    "rmse": _as_measure(scores.root_mean_square),
-    "mae": _as_measure(scores.mean_absolute),
+    "rmse": _as_measure(scores.root_mean_squared_error),
+    "mae": _as_measure(scores.mean_absolute_error),
 }
 MEASURES: Mapping[str, Mapping[str, Measure]] = {
     "probability": {

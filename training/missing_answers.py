@@ -45,7 +45,7 @@ def non_finite_prediction_remarks(
             )
 
 
-def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
+def missing_value_failure_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
     """Warns about columns in which a missing value causes the model to raise an error."""
     columns = dataset.columns
     null_overrides: dict[int, object] = {

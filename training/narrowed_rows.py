@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.training_set import load_training_set
-from tondo.training.learned_rows import identities, identity_columns
+from tondo.training.learned_rows import identity_columns, row_identity_keys
 
 _MIN_MISSING_FRACTION = 0.005
 """A smaller fraction of missing rows is attributed to corrections and deletions."""
@@ -29,7 +29,7 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
         before, after = _clip_to_period(before, after, time), _clip_to_period(after, before, time)
     missing = before.num_rows - after.num_rows
     if columns:  # new rows may hide the drop in the row count
-        is_kept = pc.is_in(identities(before, columns), identities(after, columns))
+        is_kept = pc.is_in(row_identity_keys(before, columns), row_identity_keys(after, columns))
         missing = max(missing, before.num_rows - (pc.sum(is_kept).as_py() or 0))
     if missing > _MIN_MISSING_FRACTION * before.num_rows:
         yield (

@@ -52,7 +52,7 @@ def advantage(metric: str, candidate: float, reference: float) -> float:
     return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
 
 
-def chance_margin(
+def significance_margin(
     metric: str, candidate: Predictions, reference: Predictions, groups: Ints, level: float
 ) -> float:
     """Returns the smallest metric difference that is significant at ``level`` (one-sided).

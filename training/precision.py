@@ -18,7 +18,7 @@ _MAX_RELATIVE_ERROR = 0.02
 """The largest acceptable rounding error, as a fraction of the column's value range."""
 
 
-def lost_precision(
+def precision_loss_warning(
     name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
 ) -> str:
     """Returns a warning if a column loses significant precision as float32, or "" otherwise."""
@@ -49,7 +49,7 @@ def lost_precision(
     return ""
 
 
-def lost_label_precision(labels: Floats) -> str:
+def label_precision_warning(labels: Floats) -> str:
     """Returns a warning if the label loses significant precision as float32, or "" otherwise."""
     for values in labels.reshape(len(labels), -1).T:
         low, high = np.quantile(values, [0.05, 0.95]).tolist()

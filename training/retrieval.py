@@ -14,7 +14,7 @@ from tondo.training.dataset import Dataset
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import input_names
-from tondo.training.package.towers import plan_of
+from tondo.training.package.towers import prune_plan
 from tondo.training.scores import item_ranks
 
 _MAX_PAIRS = 3_000_000_000
@@ -87,7 +87,7 @@ def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]
             f"{model.family}: the {'item' if query_columns else 'query'} tower has no columns",
             "List the item's views in items. All other columns belong to the query.",
         )
-    plans = plan_of(dataset.plan, query_columns), plan_of(dataset.plan, items)
+    plans = prune_plan(dataset.plan, query_columns), prune_plan(dataset.plan, items)
     tower_inputs = [{*side.key_columns, *side.request_columns} for side in plans]
     if shared := sorted(set.intersection(*tower_inputs)):
         raise BadInput(

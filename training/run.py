@@ -44,7 +44,10 @@ from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap_warning
 from tondo.training.learned_rows import SeenRows, training_cutoff_override
-from tondo.training.missing_answers import failing_gap_remarks, non_finite_prediction_remarks
+from tondo.training.missing_answers import (
+    missing_value_failure_remarks,
+    non_finite_prediction_remarks,
+)
 from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
 from tondo.training.package.arrays import Floats
@@ -58,7 +61,7 @@ from tondo.training.results import ModelInputs
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.stepping import Caching, RemoteStepRunner, StepDone, Stepper
 from tondo.training.steps import RunContext
-from tondo.training.target_remarks import shifted_level_remarks, weak_target_remarks
+from tondo.training.target_remarks import label_shift_remarks, weak_target_remarks
 from tondo.training.tensor_layout import layout_remarks
 from tondo.training.trainers.port import FittedModel, Trainer
 
@@ -160,7 +163,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     stepper.run_until("assemble")
     package: Package = stepper.outputs["assemble"].value
     validate = partial(validate_in_child, package.path, package.digest)
-    validation = stepper.once("validate", [package.digest], lambda: with_retries(validate))
+    validation = stepper.run_cached("validate", [package.digest], lambda: with_retries(validate))
     with package.sharing(with_retries(package.open_runtime)):
         return _evaluate_and_register(stepper, frames, inputs, ports, validation.resident_bytes)
 
@@ -183,7 +186,7 @@ def _evaluate_and_register(
     )
     baseline_context = replace(context, trainer=ports.baseline_trainer or ports.trainer)
     baselines = {
-        name: stepper.once(
+        name: stepper.run_cached(
             f"baseline {name}",
             [frame_digest(frame)],
             partial(evaluate_baseline, baseline_context, name, frame),
@@ -194,7 +197,7 @@ def _evaluate_and_register(
         model, inputs, dataset, fitted, package, evaluation
     )
     stepper.remarks.extend(remarks)
-    measurements: PageMeasurements = stepper.once(
+    measurements: PageMeasurements = stepper.run_cached(
         "page",
         [stepper.outputs[name].digest for name in ("prepare", "assemble")],
         partial(measured, model, dataset, package),
@@ -307,7 +310,7 @@ def _apply_gates(
         names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
         remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)
     if dataset.answer.kind == "value" and model.metric == "rmse" and not hold_reason:
-        remarks += shifted_level_remarks(dataset.test.label, scores)
+        remarks += label_shift_remarks(dataset.test.label, scores)
     champion_metrics = comparison.champion or comparison.flattered or {}
     if decline := decline_remark(model.metric, champion_metrics, inputs.champion_recorded):
         remarks.append(decline)
@@ -334,7 +337,7 @@ def _prediction_remarks(
     if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
         yield from non_finite_prediction_remarks(dataset, runtime, tries_gaps=package.has_own_code)
     if is_imported and package.has_own_code:
-        yield from failing_gap_remarks(dataset, runtime)
+        yield from missing_value_failure_remarks(dataset, runtime)
     if is_external:
         yield from crossing_remarks(runtime, dataset.answer, rows)
     if not is_imported:  # the import already reported how it matched the outputs
@@ -443,7 +446,7 @@ def _plot_curves(
         return path.read_bytes() if curves else b"", ""
 
     digest = digest_of([each.data() for each in evaluations])
-    content, reason = stepper.once("plot", [digest], draw)
+    content, reason = stepper.run_cached("plot", [digest], draw)
     if content:
         path.write_bytes(content)
     return (path if content else None), reason

@@ -78,12 +78,12 @@ def roc(label: Floats, score: Floats) -> tuple[Floats, Floats]:
     )
 
 
-def root_mean_square(label: Floats, score: Floats) -> float:
+def root_mean_squared_error(label: Floats, score: Floats) -> float:
     """Returns the root mean squared error (RMSE)."""
     return float(np.sqrt(np.mean((score - label) ** 2)))
 
 
-def mean_absolute(label: Floats, score: Floats) -> float:
+def mean_absolute_error(label: Floats, score: Floats) -> float:
     """Returns the mean absolute error (MAE)."""
     return float(np.mean(np.abs(score - label)))
 

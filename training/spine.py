@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import event_ids, valid_events
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
@@ -34,7 +34,7 @@ def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
     """Returns the table of training rows. Raises BadInput if it has no time column."""
     origin = model.spine.table
     table = LakeEvents(lake, origin) if isinstance(origin, str) else events_of(origin, lake)
-    if model.spine.time == ARRIVED and ARRIVED not in table.names():
+    if model.spine.time == ARRIVAL_COLUMN and ARRIVAL_COLUMN not in table.names():
         raise BadInput(
             f"the spine of {model.family} has no time column for {model.spine.place}",
             "Set the timestamp column with Spine(time=…).",
@@ -87,7 +87,7 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
                 f"{model.spine.place} has no column {name!r}, which {model.family} needs",
                 did_you_mean(name, table.column_names, "columns"),
             )
-    if model.spine.time == ARRIVED:
+    if model.spine.time == ARRIVAL_COLUMN:
         table = _select_latest_rows(table, model.split.columns)
     if model.spine.where is not None:
         table = table.filter(_evaluate(model.spine.where, table))
@@ -101,12 +101,14 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
 
 def _select_latest_rows(table: pa.Table, by: Sequence[str]) -> pa.Table:
     """Keeps only the most recently loaded rows for each value of the ``by`` columns."""
-    arrivals = table.column(ARRIVED).to_numpy()
-    rows = table.select([*by, ARRIVED]).append_column("__row", pa.array(np.arange(len(arrivals))))
-    groups = rows.group_by([*by]).aggregate([(ARRIVED, "max"), ("__row", "list")])
+    arrivals = table.column(ARRIVAL_COLUMN).to_numpy()
+    rows = table.select([*by, ARRIVAL_COLUMN]).append_column(
+        "__row", pa.array(np.arange(len(arrivals)))
+    )
+    groups = rows.group_by([*by]).aggregate([(ARRIVAL_COLUMN, "max"), ("__row", "list")])
     indexes = pc.list_flatten(groups.column("__row_list")).to_numpy()
     sizes = pc.list_value_length(groups.column("__row_list")).to_numpy()
-    newest = np.repeat(groups.column(f"{ARRIVED}_max").to_numpy(), sizes)
+    newest = np.repeat(groups.column(f"{ARRIVAL_COLUMN}_max").to_numpy(), sizes)
     return table.take(pa.array(np.sort(indexes[arrivals[indexes] == newest])))
 
 

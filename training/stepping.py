@@ -101,7 +101,7 @@ class Stepper:
             if name not in self.outputs:
                 self.outputs[name] = self.run(name)
 
-    def once(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
+    def run_cached(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
         """Runs ``work``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
         return self._load_or_compute(name, Code(), context, inputs, work).value

@@ -34,7 +34,7 @@ def weak_target_remarks(
             )
 
 
-def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
+def label_shift_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     """Warns if the model's RMSE is worse than predicting the mean test label.
 
     This is not a gate, because that mean is unknown at training time.
@@ -47,7 +47,7 @@ def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         )
 
 
-def decisive_row_remarks(kind: str, labels: Floats) -> Iterator[str]:
+def noisy_metric_remarks(kind: str, labels: Floats) -> Iterator[str]:
     """Warns if a rare class or a single outlier makes the test metrics unreliable."""
     if kind == "probability":
         minority = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))

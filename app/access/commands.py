@@ -35,7 +35,7 @@ def login(
         url = address(url)
     if not is_secure_url(url):
         note(f"Warning: {url} does not use HTTPS. Others on the network can read your traffic.")
-    user = sign_in(url, note, None if no_browser else _browser(), port)
+    user = sign_in(url, note, None if no_browser else _find_browser_opener(), port)
     say(f"signed in to {url} as {user}")
 
 
@@ -57,15 +57,15 @@ def logout(
         say("You are not signed in to any platform.")
 
 
-def _browser() -> Callable[[str], object] | None:
+def _find_browser_opener() -> Callable[[str], object] | None:
     """Returns a function that opens a URL, or None if this machine has no browser."""
     try:
         webbrowser.get()
     except webbrowser.Error:
         return None
-    return _open
+    return _open_in_browser
 
 
-def _open(url: str) -> None:
+def _open_in_browser(url: str) -> None:
     note(f"Sign in with your browser. If it does not open automatically, visit:\n{url}")
     webbrowser.open(url)

@@ -36,7 +36,7 @@ def required_role_for_hint(text: str) -> Role:
     return next((role for role, names in _PATTERNS.items() if names.search(text)), Role.VIEWER)
 
 
-def can_follow(who: Identity, text: str, project: str = "") -> bool:
+def can_run_commands(who: Identity, text: str, project: str = "") -> bool:
     """Checks whether a caller may run the commands in ``text``.
 
     If ``project`` is empty, a sufficient role in any project is enough.
@@ -44,21 +44,23 @@ def can_follow(who: Identity, text: str, project: str = "") -> bool:
     role = required_role_for_hint(text)
     if role is Role.OPERATOR:
         return who.may(role, EVERYWHERE)
-    return role is Role.VIEWER or (who.may(role, project) if project else who.may_somewhere(role))
+    return role is Role.VIEWER or (
+        who.may(role, project) if project else who.has_role_in_any_project(role)
+    )
 
 
-def hint_for(who: Identity, hint: str, project: str = "") -> str:
+def adapt_hint_to_role(who: Identity, hint: str, project: str = "") -> str:
     """Rewrites an error hint to match the caller's permissions in ``project``.
 
     If a suggested command requires a higher role, the hint tells the caller to ask someone with
     that role. Operator-only steps are removed; other steps remain so they can be passed on.
     """
-    if can_follow(who, hint, project):
+    if can_run_commands(who, hint, project):
         return hint
     sentences = _SENTENCE_END.split(hint)
     member_steps = [each for each in sentences if required_role_for_hint(each) is not Role.OPERATOR]
     text = " ".join(member_steps)
-    if not can_follow(who, text, project):
+    if not can_run_commands(who, text, project):
         member = "an owner" if required_role_for_hint(text) is Role.OWNER else "a developer"
         text = f"Ask {member} of the project to do this. {text}"
     return text if member_steps == sentences else f"{ASK_OPERATOR} {text}".strip()

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
+from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, ROLES, Identity, Role
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
 from tondo.features.system.files import atomic_write, unique_temporary
@@ -23,7 +23,7 @@ from tondo.serving.web.project_keys import project_of_key, stored_patterns
 OPERATOR = "operator"
 _NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _PREFIX = "tondo_"
-_CONTROL = "control"
+_CONTROL_API_PATTERN = "control"
 """The pattern stored for control API keys. It matches no path of any other service."""
 
 
@@ -55,7 +55,7 @@ class Key:
         is_operator_key = self.name == OPERATOR and not (self.only or self.role)
         role = Role.OPERATOR if is_operator_key else ROLES.get(self.role)
         roles = {} if role is None else dict.fromkeys(self.projects or (EVERYWHERE,), role)
-        return Identity(f"{KEY}{self.name}", roles)
+        return Identity(f"{KEY_PREFIX}{self.name}", roles)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class KeyFile:
         _validate_key_options(name, only, role, projects)
         secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
-        allowed = stored_patterns(name, only) or ((_CONTROL,) if role else ())
+        allowed = stored_patterns(name, only) or ((_CONTROL_API_PATTERN,) if role else ())
         key = Key(name, _digest(secret), now, allowed, expires_at, role, tuple(projects))
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()

@@ -11,7 +11,7 @@ EVERYWHERE = "*"
 """The wildcard for all projects, including future ones."""
 PROJECT_HEADER = "tondo-project"
 """The control API request header that carries the caller's current project."""
-KEY = "key:"
+KEY_PREFIX = "key:"
 """The name prefix of API key identities."""
 
 
@@ -53,7 +53,7 @@ class Identity:
         roles = (self.roles[each] for each in (project, EVERYWHERE) if each in self.roles)
         return max(roles, default=None)
 
-    def may_somewhere(self, role: Role) -> bool:
+    def has_role_in_any_project(self, role: Role) -> bool:
         """Checks whether the caller has at least ``role`` in any project."""
         return any(other >= role for other in self.roles.values())
 

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from tondo.app.access.keys import write_private
 from tondo.app.errors import BadInput, DamagedData
 
-_KEY = re.compile(r"ed25519:[0-9a-f]{64}")
+_PUBLIC_KEY_PATTERN = re.compile(r"ed25519:[0-9a-f]{64}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ def installation_public_key(path: Path) -> str:
 
 def validate_public_key(text: str) -> str:
     """Validates and returns a public key string. Raises BadInput if it is malformed."""
-    if not _KEY.fullmatch(text):
+    if not _PUBLIC_KEY_PATTERN.fullmatch(text):
         raise BadInput(
             f"{text!r} is not a valid installation key",
             "Use the key printed by `tondo models export` ('ed25519:' followed by 64 hex digits).",

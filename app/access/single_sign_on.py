@@ -54,16 +54,20 @@ class SingleSignOn:
         self._settings = settings
         self._tokens = TokenVerifier(settings.issuer, audiences, clock)
 
-    def person(self, token: str) -> SignedInUser:
+    def authenticate_user(self, token: str) -> SignedInUser:
         """Verifies a token and returns its user.
 
         Raises Unauthorized if the token is invalid, and Unavailable if the signing key is not
         cached and the provider is unreachable.
         """
         claims = self._tokens.claims(token)
-        return SignedInUser(self._name(claims), self._groups(claims), self._omits_groups(claims))
+        return SignedInUser(
+            self._extract_user_name(claims),
+            self._extract_groups(claims),
+            self._omits_groups(claims),
+        )
 
-    def _name(self, claims: Mapping[str, Any]) -> str:
+    def _extract_user_name(self, claims: Mapping[str, Any]) -> str:
         is_verified = claims.get("email_verified") is True
         claim = self._settings.name_claim or ("email" if is_verified else "sub")
         if claim == "email" and not is_verified:
@@ -78,7 +82,7 @@ class SingleSignOn:
             )
         return str(claims[claim])
 
-    def _groups(self, claims: Mapping[str, Any]) -> tuple[str, ...]:
+    def _extract_groups(self, claims: Mapping[str, Any]) -> tuple[str, ...]:
         claim = self._settings.groups_claim
         value = claims.get(claim) or []
         groups = [value] if isinstance(value, str) else value

@@ -8,7 +8,7 @@ from tondo.app.access.results import CallerIdentity, SignOnInfo
 from tondo.app.access.roles import Role
 from tondo.app.access.single_sign_on import sign_on_info
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.api.console.sessions import Sessions
+from tondo.app.api.console.sessions import SessionStore
 from tondo.app.api.results.platform import ConsoleTicket, OpenApiDocument
 from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.operations.declaring import Scope
@@ -31,7 +31,7 @@ def me(who: Caller) -> CallerIdentity:
 @routes.add("POST", "/tickets", Role.VIEWER, Scope.CHOSEN)
 def ticket(request: Request) -> ConsoleTicket:
     """Creates a single-use console sign-in link that expires after one minute."""
-    sessions: Sessions = request.app.state.sessions
+    sessions: SessionStore = request.app.state.sessions
     ticket_id = sessions.ticket(request.headers.get("authorization", ""))
     return {"path": f"{CONSOLE_PATH}/enter?ticket={ticket_id}"}
 

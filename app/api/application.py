@@ -18,7 +18,7 @@ from tondo.app.api.agents.routes import routes as agent_routes
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.api.console.sessions import Sessions
+from tondo.app.api.console.sessions import SessionStore
 from tondo.app.api.entrance import AuthMiddleware
 from tondo.app.api.openapi import declare_problems, with_result_schemas
 from tondo.app.api.problems import PREFIX, handle_request_error
@@ -48,7 +48,7 @@ def _operation_routes() -> list[Routes]:
     return list(groups.values())
 
 
-GROUPS = (
+ROUTE_GROUPS = (
     *_operation_routes(),
     discovery_routes,
     files.routes,
@@ -62,7 +62,7 @@ GROUPS = (
 )
 """All routes, in the order of the OpenAPI document."""
 _V1 = f"{PREFIX}/v1"
-_MOUNTS = (*((_V1, group) for group in GROUPS), (PREFIX, ray_jobs.routes))
+_MOUNTS = (*((_V1, group) for group in ROUTE_GROUPS), (PREFIX, ray_jobs.routes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ def build_app(platform: Platform) -> FastAPI:
         app.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
     labels = {n: spec["by"] for group in known_metrics().values() for n, spec in group.items()}
     app.state.metrics = RecentMetrics(labels)
-    app.state.callers, app.state.sessions = Callers(platform), Sessions(platform.clock)
+    app.state.callers, app.state.sessions = Callers(platform), SessionStore(platform.clock)
     app.state.refusals = Refusals(platform)
     app.add_middleware(
         AuthMiddleware,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
+from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, ROLES, Identity, Role
 from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
-from tondo.app.catalog.served_models import projects_in
+from tondo.app.catalog.served_models import project_specs
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
@@ -35,7 +35,7 @@ class Callers:
         """Whether access control is off, which gives every local user full access."""
         return self._platform.settings.http.auth == "off"
 
-    def by_key(self, authorization: str) -> Identity | None:
+    def authenticate_key(self, authorization: str) -> Identity | None:
         """Authenticates an API key or job token.
 
         Returns None if the token should be tried as a single sign-on token instead. Raises
@@ -47,31 +47,31 @@ class Callers:
         if not token:
             raise Unauthorized("the request has no API key", _HINT)
         if token.startswith(TOKEN_PREFIX):
-            return self.by_job(token)
+            return self.authenticate_job(token)
         key = self._platform.keys().find(token)
         if key is None and self._sign_on is None:
             raise Unauthorized("the request has no valid API key", _HINT)
         return None if key is None else key.identity
 
-    def by_sign_on(self, authorization: str) -> Identity:
+    def authenticate_sign_on(self, authorization: str) -> Identity:
         """Authenticates a single sign-on token, contacting the provider if necessary.
 
         Raises Unauthorized if the token is invalid, and Unavailable if the provider is unreachable.
         """
         assert self._sign_on is not None
-        user = self._sign_on.person(_bearer_token(authorization))
+        user = self._sign_on.authenticate_user(_bearer_token(authorization))
         if set(user.name) & set(":/ ") or user.name in _RESERVED_NAMES:
             raise Unauthorized(
                 f"user name {user.name!r} is reserved or contains a colon, slash or space",
                 "Set sign_on.name_claim to a claim that contains an email address or user name.",
             )
         groups = tuple(user.groups)
-        roles = self._roles(user.name, groups)
+        roles = self._resolve_roles(user.name, groups)
         if user.has_unlisted_groups:
             report_unlisted_groups(user.name, has_roles=bool(roles))
         return Delegate(user.name, roles, groups=groups)
 
-    def by_job(self, token: str) -> Identity:
+    def authenticate_job(self, token: str) -> Identity:
         """Authenticates a job token as the job's submitter, with their current roles.
 
         Jobs started by a schedule or rule get the developer role in their project. Raises
@@ -79,7 +79,7 @@ class Callers:
         """
         submitter = verify_token(self._platform.home, token)
         name, roles = submitter.name, dict[str, Role]()
-        if name.startswith(KEY):
+        if name.startswith(KEY_PREFIX):
             keys = {(k.identity.name, k.created_at): k for k in self._platform.keys().list()}
             if (key := keys.get((name, submitter.key_created_at or 0))) is None:
                 message = f"this job acts as {name}, which was revoked or has expired"
@@ -88,14 +88,14 @@ class Callers:
         elif name.startswith(AUTOMATIONS):
             roles[submitter.project] = Role.DEVELOPER
         else:
-            roles = self._roles(name, submitter.groups)
+            roles = self._resolve_roles(name, submitter.groups)
         return Delegate(name, roles, groups=submitter.groups, job=submitter.job)
 
-    def _roles(self, name: str, groups: Collection[str]) -> dict[str, Role]:
+    def _resolve_roles(self, name: str, groups: Collection[str]) -> dict[str, Role]:
         names = {name, *(f"{_GROUP_PREFIX}{group}" for group in groups)}
         with self._platform.catalog() as catalog:
-            projects = projects_in(catalog.resources("Project"))
-        roles = roles_of(names, projects)
+            projects = project_specs(catalog.resources("Project"))
+        roles = resolve_project_roles(names, projects)
         if names & _split_names(self._settings.operators):
             roles[EVERYWHERE] = Role.OPERATOR
         elif (names | {_ALL_USERS}) & _split_names(self._settings.viewers):
@@ -103,7 +103,9 @@ class Callers:
         return roles
 
 
-def roles_of(names: Collection[str], projects: Mapping[str, ProjectSpec]) -> dict[str, Role]:
+def resolve_project_roles(
+    names: Collection[str], projects: Mapping[str, ProjectSpec]
+) -> dict[str, Role]:
     """Maps each project to the highest role granted to any user or group in ``names``."""
     project_roles = {
         project: [ROLES[role] for name, role in spec.members.items() if name in names]

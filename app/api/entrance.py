@@ -17,7 +17,7 @@ from tondo.app.access.roles import EVERYWHERE, PROJECT_HEADER, Identity, Role, c
 from tondo.app.api.callers import Callers
 from tondo.app.api.console.sessions import (
     COOKIE,
-    Sessions,
+    SessionStore,
     check_same_origin,
 )
 from tondo.app.api.refusals import Refusals
@@ -49,7 +49,7 @@ class AuthMiddleware:
         self,
         app: App,
         callers: Callers,
-        sessions: Sessions,
+        sessions: SessionStore,
         error_handler: Callable[[Request, Exception], Response],
         public_paths: frozenset[str],
     ) -> None:
@@ -104,10 +104,10 @@ class AuthMiddleware:
 
         Single sign-on has its own thread limit, so API keys still work while the provider hangs.
         """
-        identity = await run_in_threadpool(self._callers.by_key, authorization)
+        identity = await run_in_threadpool(self._callers.authenticate_key, authorization)
         if identity is not None:
             return identity
-        authenticate = partial(self._callers.by_sign_on, authorization)
+        authenticate = partial(self._callers.authenticate_sign_on, authorization)
         return await to_thread.run_sync(authenticate, limiter=self._sign_on_limiter)
 
 

@@ -55,7 +55,7 @@ class JobIdResolver:
             raise BadInput(f'job id "{name}" is ambiguous: it exists in several projects', hint)
         return matches[0]
 
-    def for_new_job(self, id: str, project: str) -> str:
+    def allocate_ray_id(self, id: str, project: str) -> str:
         """Returns the Ray id to use for a new job.
 
         Raises BadInput if ``id`` is reserved or already used by a job that the caller can see.

@@ -12,9 +12,9 @@ from fastapi.responses import RedirectResponse
 from pydantic import ValidationError
 from starlette.exceptions import HTTPException
 
-from tondo.app.access.hints import hint_for
+from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import EVERYWHERE, Role, caller
-from tondo.app.api.console.rendering import CONSOLE_PATH, page
+from tondo.app.api.console.rendering import CONSOLE_PATH, render_page
 from tondo.app.api.console.sessions import COOKIE
 from tondo.app.api.entrance import MAX_BODY_BYTES
 from tondo.app.api.refusals import Refusals
@@ -96,7 +96,7 @@ def _error_page(error: Exception, request: Request, request_id: str) -> Response
         return RedirectResponse(f"{CONSOLE_PATH}/sign-in?next={next_path}", 303)
     (status, title), (detail, hint) = status_of(error), message_of(error)
     context = {"title": title, "detail": detail, "hint": hint}
-    return page("problem", caller.get(), status, **context, request=request_id)
+    return render_page("problem", caller.get(), status, **context, request=request_id)
 
 
 def _translate_error(request: Request, error: Exception) -> Exception:
@@ -133,7 +133,7 @@ def sanitize_error(error: Exception) -> Exception:
         message = f"the request contains a value that cannot be stored: {error}"
         return BadInput(message, "Numbers must fit in 64 bits, and strings must be valid Unicode.")
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
-        error.hint = hint_for(who, error.hint)
+        error.hint = adapt_hint_to_role(who, error.hint)
     if isinstance(error, TondoError) and not _can_view_all_projects():
         error.what, error.hint = strip_suggestions(error.what), strip_suggestions(error.hint)
     return BadInput(error.what, error.hint) if isinstance(error, AppError) else error

@@ -126,7 +126,7 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
     attempt = audit_attempt(platform, _KIND, id, "submit", _entrypoint_program(request.entrypoint))
     with attempt, job_admission(platform, project, parent):  # the lock also reserves the id
-        ray_id = _job_id_resolver(platform, who).for_new_job(id, project)
+        ray_id = _job_id_resolver(platform, who).allocate_ray_id(id, project)
         submitter = submitter_for(platform, who, project)
         identity = submitter_variables(
             submitter and replace(submitter, job=ray_id, host=http.url.netloc)

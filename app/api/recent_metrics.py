@@ -65,7 +65,7 @@ class RecentMetrics:
                     values[labels] = max(values[labels], sample.value)
                     continue
                 key = sample.name, frozenset(sample.labels.items())
-                increase = self._increase(key, sample.value, now, is_first)
+                increase = self._counter_increase(key, sample.value, now, is_first)
                 values[(*labels, sample.labels["le"]) if name.endswith(_MS) else labels] += increase
             self._steps = {at: each for at, each in self._steps.items() if at > now - RETENTION}
             self._last_samples = {
@@ -92,7 +92,7 @@ class RecentMetrics:
                 series[labels].append((at, value / scale))
         return [MetricLine(labels, tuple(points)) for labels, points in sorted(series.items())]
 
-    def _increase(self, key: SeriesKey, value: float, now: int, is_first: bool) -> float:
+    def _counter_increase(self, key: SeriesKey, value: float, now: int, is_first: bool) -> float:
         """Returns a counter's increase. New and reset counters count from zero."""
         previous, _ = self._last_samples.get(key, (value if is_first else 0.0, 0))
         self._last_samples[key] = value, now
@@ -105,14 +105,14 @@ def _quantiles(buckets: Mapping[Labels, float], by: int) -> dict[Labels, float]:
     for (*labels, upper_bound), count in buckets.items():
         groups[tuple(labels[:by])][float(upper_bound)] += count
     return {
-        (*labels, name): quantile(sorted(counts.items()), fraction)
+        (*labels, name): estimate_quantile(sorted(counts.items()), fraction)
         for labels, counts in groups.items()
         if max(counts.values()) > 0
         for name, fraction in QUANTILES.items()
     }
 
 
-def quantile(buckets: Sequence[tuple[float, float]], fraction: float) -> float:
+def estimate_quantile(buckets: Sequence[tuple[float, float]], fraction: float) -> float:
     """Estimates a quantile from cumulative buckets, like Prometheus's ``histogram_quantile``."""
     rank, lower_bound, previous_count = fraction * buckets[-1][1], 0.0, 0.0
     for upper_bound, count in buckets:

@@ -7,7 +7,7 @@ from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
 from tondo.app.audit.service.log import changes as decisions
 from tondo.app.audit.service.log import verify
 from tondo.app.audit.service.visibility import visible_entries
-from tondo.app.control.service import KEY
+from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.keys.service import owners
@@ -25,8 +25,8 @@ def audit(
     """
     kind, _, name = of.partition("/")
     project = owners.default_project(who)
-    if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY.lower():
-        of = f"{KEY}/{project}/{name}"
+    if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY_KIND.lower():
+        of = f"{KEY_KIND}/{project}/{name}"
     return visible_entries(platform, who, decisions(platform, of, actor, since))
 
 

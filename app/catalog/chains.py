@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import projects_in, served_models
+from tondo.app.catalog.served_models import project_specs, served_models
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import MILLISECOND
@@ -13,7 +13,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.policy import ServingPolicy
 
 
-def chains_in(resources: Iterable[Resource]) -> Mapping[str, Resource]:
+def chains_by_model_name(resources: Iterable[Resource]) -> Mapping[str, Resource]:
     """Returns the Chain resources, keyed by the model name that clients request."""
     chains = (each for each in resources if each.kind == "Chain")
     return {each.spec["model"] or each.name: each for each in chains}
@@ -22,13 +22,15 @@ def chains_in(resources: Iterable[Resource]) -> Mapping[str, Resource]:
 def prediction_log_projects(resources: Collection[Resource]) -> dict[str, str]:
     """Maps each model family and chain to the project that owns its prediction log."""
     projects = {each.name: each.project for each in resources if each.kind == "ModelFamily"}
-    return projects | {name: chain.project for name, chain in chains_in(resources).items()}
+    return projects | {
+        name: chain.project for name, chain in chains_by_model_name(resources).items()
+    }
 
 
 def chain_policies(resources: Collection[Resource]) -> Iterator[ServingPolicy]:
     """Yields one serving policy per chain, which tells replicas how to combine its models."""
-    projects = projects_in(resources)
-    for name, chain in sorted(chains_in(resources).items()):
+    projects = project_specs(resources)
+    for name, chain in sorted(chains_by_model_name(resources).items()):
         project = projects[chain.project]
         yield ServingPolicy(
             model=name,
@@ -61,7 +63,7 @@ def check_chains(resources: Collection[Resource]) -> None:
                 )
 
 
-def is_part_of(other: Resource, resource: Resource) -> bool:
+def chain_uses_deployment(other: Resource, resource: Resource) -> bool:
     """Whether ``other`` is a chain that includes the model served by ``resource``."""
     if (other.kind, resource.kind) != ("Chain", "Deployment"):
         return False

@@ -109,7 +109,7 @@ class _Evaluator:
             case ast.Name() | ast.Attribute() | ast.Subscript(slice=ast.Constant(value=str())):
                 return self._resolve_name(node)
             case ast.BoolOp(op=op, values=parts):
-                return _combine(
+                return _combine_booleans(
                     [self.evaluate_boolean(part) for part in parts], isinstance(op, ast.Or)
                 )
             case ast.UnaryOp(op=ast.Not(), operand=part):
@@ -126,7 +126,9 @@ class _Evaluator:
                 return None if None in numbers else _apply_arithmetic(op, *numbers)
             case ast.Compare(left=left, ops=ops, comparators=others):
                 comparisons = zip([left, *others], ops, others, strict=False)
-                return _combine([self._evaluate_comparison(*each) for each in comparisons], False)
+                return _combine_booleans(
+                    [self._evaluate_comparison(*each) for each in comparisons], False
+                )
         allowed = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
         raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", allowed)
 
@@ -150,18 +152,20 @@ class _Evaluator:
     def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
         left_value = self._evaluate_scalar(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
-            members = [self._right_operand(left, left_value, each) for each in right.elts]
-            is_in = _combine(
+            members = [self._evaluate_right_operand(left, left_value, each) for each in right.elts]
+            is_in = _combine_booleans(
                 [_compare(operator.eq, left_value, member) for member in members], True
             )
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
             raise BadInput(f"unsupported comparison with {ast.unparse(right)!r}", _COMPARISON_HINT)
         return _compare(
-            _COMPARISONS[type(op)], left_value, self._right_operand(left, left_value, right)
+            _COMPARISONS[type(op)],
+            left_value,
+            self._evaluate_right_operand(left, left_value, right),
         )
 
-    def _right_operand(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
+    def _evaluate_right_operand(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
         """Evaluates the right operand and checks that it is compatible with the left."""
         right_value = self._evaluate_scalar(right)
         if left_value is not None:
@@ -200,7 +204,7 @@ def _compare(compare: Callable[[Any, Any], bool], left: Any, right: Any) -> bool
     return None if left is None or right is None else compare(left, right)
 
 
-def _combine(operands: list[bool | None], is_or: bool) -> bool | None:
+def _combine_booleans(operands: list[bool | None], is_or: bool) -> bool | None:
     """Combines operands with ``or`` or ``and``, using three-valued logic."""
     if is_or in operands:
         return is_or

@@ -40,7 +40,7 @@ def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
     return [d for resource in sort_definitions(resources) if (d := resource.definition) is not None]
 
 
-def library_of(resources: Iterable[Resource], replaced: Iterable[Resource] = ()) -> Library:
+def build_library(resources: Iterable[Resource], replaced: Iterable[Resource] = ()) -> Library:
     """Builds a feature library from catalog resources.
 
     ``replaced`` supplies earlier versions of feature views. Raises DefinitionError if two

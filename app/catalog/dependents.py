@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tondo.app.catalog.chains import is_part_of
+from tondo.app.catalog.chains import chain_uses_deployment
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.catalog.experiment_status import is_experiment_on
 from tondo.app.catalog.resources import Resource, is_default_monitor
@@ -23,7 +23,7 @@ def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
         if resource.address in dependencies_of(other)
         or falls_back_on(other, resource)
         or is_experiment_on(other, resource)
-        or is_part_of(other, resource)
+        or chain_uses_deployment(other, resource)
     )
 
 

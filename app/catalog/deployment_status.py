@@ -13,7 +13,7 @@ SHADOW, CANARY, PROMOTING = "Shadow", "Canary", "Promoting"
 PAUSED, INCONCLUSIVE = "Paused", "Inconclusive"
 DEGRADED, ROLLING_BACK, ROLLED_BACK = "Degraded", "RollingBack", "RolledBack"
 SUPERSEDED = "Superseded"
-IN_STAGE = (SHADOW, CANARY, INCONCLUSIVE)
+STAGED_ROLLOUT_PHASES = (SHADOW, CANARY, INCONCLUSIVE)
 """Phases in which a new version is served alongside the current version, unless paused."""
 _OUTAGE_PREFIX = "nothing answers: "
 
@@ -163,7 +163,7 @@ def enter_phase(
     )
 
 
-def status_of(progress: RolloutProgress, now: int, previous: Status) -> Status:
+def status_from_progress(progress: RolloutProgress, now: int, previous: Status) -> Status:
     """Converts rollout progress to a status with Ready and Serving conditions."""
     phase = progress.display_phase
     conditions = [
@@ -227,7 +227,7 @@ def _serialize_progress(progress: RolloutProgress) -> dict[str, Any]:
     }
 
 
-def progress_of(status: Status) -> RolloutProgress:
+def progress_from_status(status: Status) -> RolloutProgress:
     """Restores the rollout progress from a deployment's status."""
     if not status.detail:
         return RolloutProgress()

@@ -43,7 +43,7 @@ class Difference:
         return {"field": self.field, "old": self.old, "new": self.new}
 
 
-def differences(old: Resource | None, new: Resource | None) -> tuple[Difference, ...]:
+def diff_resources(old: Resource | None, new: Resource | None) -> tuple[Difference, ...]:
     """Returns the fields that differ. Pass None for a resource that does not exist."""
     before, after = _flatten_resource(old), _flatten_resource(new)
     names = dict.fromkeys([*after, *before])
@@ -76,7 +76,7 @@ def changed_fields(
                     "action": change["action"],
                     "kind": change["kind"],
                     "name": change["name"],
-                    "fields": [each.data() for each in differences(*sides)],
+                    "fields": [each.data() for each in diff_resources(*sides)],
                     "parts": list(changed_parts(*sides)),
                 }
             )

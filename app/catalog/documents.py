@@ -14,7 +14,7 @@ from tondo.app.catalog.results import (
 from tondo.app.times import format_time as iso_time
 
 
-def document_of(stored: StoredResource) -> ResourceDocument:
+def to_resource_document(stored: StoredResource) -> ResourceDocument:
     """Converts a stored resource to the document printed by ``tondo get -o json``."""
     resource = stored.resource
     return {
@@ -59,18 +59,18 @@ def _condition_document(condition: Condition) -> ResourceCondition:
     }
 
 
-def resource_data(resource: Resource) -> dict[str, Any]:
-    """Serializes a resource to a dict that ``resource_from`` can read."""
+def serialize_resource(resource: Resource) -> dict[str, Any]:
+    """Serializes a resource to a dict that ``deserialize_resource`` can read."""
     return {name: getattr(resource, name) for name in _RESOURCE_FIELDS}
 
 
-def resource_from(data: Mapping[str, Any]) -> Resource:
-    """Deserializes a resource from the output of ``resource_data``."""
+def deserialize_resource(data: Mapping[str, Any]) -> Resource:
+    """Deserializes a resource from the output of ``serialize_resource``."""
     return Resource(**data)
 
 
-def status_data(status: Status) -> dict[str, Any]:
-    """Serializes a status to a dict that ``status_from`` can read."""
+def serialize_status(status: Status) -> dict[str, Any]:
+    """Serializes a status to a dict that ``deserialize_status`` can read."""
     return {
         "observed_generation": status.observed_generation,
         "phase": status.phase,
@@ -79,8 +79,8 @@ def status_data(status: Status) -> dict[str, Any]:
     }
 
 
-def status_from(data: Mapping[str, Any]) -> Status:
-    """Deserializes a status from the output of ``status_data``."""
+def deserialize_status(data: Mapping[str, Any]) -> Status:
+    """Deserializes a status from the output of ``serialize_status``."""
     conditions = tuple(Condition(**condition) for condition in data["conditions"])
     return Status(data["observed_generation"], data["phase"], conditions, data["detail"])
 

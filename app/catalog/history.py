@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import cast
 
-from tondo.app.catalog.differences import differences
+from tondo.app.catalog.differences import diff_resources
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceEvent,
@@ -38,7 +38,7 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
             ResourceEvent, {**common_fields, **event.data}
         )  # each action stores its own keys
         if event.action == UPDATE and event.was is not None and after is not None:
-            data["fields"] = [each.data() for each in differences(event.was, after)]
+            data["fields"] = [each.data() for each in diff_resources(event.was, after)]
         if event.action in CHANGE_ACTIONS:
             after = event.was
         history.append(data)

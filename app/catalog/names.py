@@ -21,12 +21,12 @@ from tondo.app.catalog.namespaces import (
     TABLE,
     VIEW,
     NameAllocator,
+    defined_names,
+    extract_prefix,
     full_name,
     kinds_of,
-    names_of,
     namespace_of,
-    prefix_for,
-    prefix_of,
+    project_prefix,
     without_prefix,
 )
 from tondo.app.catalog.resources import Resource
@@ -83,7 +83,7 @@ class Names:
         self._stored: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
         for resource in filter(self.visibility.includes, self._resources):
             project = resource.project
-            for namespace, name in names_of(resource):
+            for namespace, name in defined_names(resource):
                 self._stored[namespace, name][project] = name
                 self._stored[namespace, without_prefix(project, name)].setdefault(project, name)
 
@@ -100,7 +100,7 @@ class Names:
         """Returns a chain's stored model name, which is also used for its prediction log."""
         stored = self.find_stored_name(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
-        if stored is not None and any((MODEL, stored) in names_of(each) for each in chains):
+        if stored is not None and any((MODEL, stored) in defined_names(each) for each in chains):
             return stored
         return self._allocator.allocate(project, MODEL, stored or name, "Chain")
 
@@ -175,7 +175,7 @@ class Names:
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """Returns the feature views under their cross-project names, ``project/view``."""
     return [
-        replace(view, name=f"{prefix_for(resource.project)}/{short_name(view.name)}")
+        replace(view, name=f"{project_prefix(resource.project)}/{short_name(view.name)}")
         for resource in resources
         if resource.project and isinstance(view := resource.definition, FeatureView)
     ]
@@ -211,7 +211,7 @@ def with_own_names(
     )
     names = Names(existing, caller, former)
     applied_names = {
-        (resource.project, *name) for resource in resources for name in names_of(resource)
+        (resource.project, *name) for resource in resources for name in defined_names(resource)
     }
     allowed_refs: set[tuple[str, str]] = set()
     if not names.visibility.is_complete:
@@ -219,7 +219,7 @@ def with_own_names(
             (resource.project, name) for resource in stored for name in _referenced_names(resource)
         }
         allowed_refs |= {
-            (resource.project, role) for resource in resources for role in _roles_in(resource)
+            (resource.project, role) for resource in resources for role in _view_roles(resource)
         }
     tables: dict[tuple[str, str], str] = {}
     renamed = {}
@@ -240,10 +240,10 @@ def _referenced_names(resource: Resource) -> Iterator[str]:
     """Yields the names referenced by a resource's spec."""
     yield from (resource.spec.get(field, "") for field in _REFERENCES.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
-    yield from _roles_in(resource)
+    yield from _view_roles(resource)
 
 
-def _roles_in(resource: Resource) -> Iterator[str]:
+def _view_roles(resource: Resource) -> Iterator[str]:
     """Yields the role names (view aliases) that a feature service defines."""
     service = resource.definition if resource.kind == "FeatureService" else None
     if isinstance(service, FeatureService):
@@ -314,7 +314,7 @@ class _ResourceRenamer:
             return stored
         if (self.project, ref) in self.accepted:
             return stored
-        if prefix_of(ref) == prefix_for(self.project):
+        if extract_prefix(ref) == project_prefix(self.project):
             return self._stored_name(namespace, ref)
         raise self._not_found_error(namespace, ref)
 
@@ -414,7 +414,7 @@ class _ResourceRenamer:
         if is_limited and (self.project, namespace, name) not in self.together:
             # A nested definition with no resource could collide with names applied later.
             raise self._not_found_error(namespace, name)
-        if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
+        if (extract_prefix(name) and stored != name) or (is_limited and "/" in name):
             raise DefinitionError(
                 f'the name "{name}" is not available in project {self.project}',
                 f'Remove the prefix: "{short_name(name)}".',

@@ -39,7 +39,7 @@ def namespace_of(kind: str) -> str:
     return VIEW if kind in _VIEW_KINDS else kind
 
 
-def names_of(resource: Resource) -> Iterator[_Claim]:
+def defined_names(resource: Resource) -> Iterator[_Claim]:
     """Yields a (namespace, name) pair for each name that a resource defines."""
     if resource.kind in GLOBAL_KINDS:
         return
@@ -57,12 +57,12 @@ def names_of(resource: Resource) -> Iterator[_Claim]:
 
 
 @cache
-def prefix_for(project: str) -> str:
+def project_prefix(project: str) -> str:
     """Sanitizes a project name for use as a prefix in table and column names."""
     return re.sub(r"\W", "_", project)
 
 
-def prefix_of(name: str) -> str:
+def extract_prefix(name: str) -> str:
     """Returns the project prefix (``bob`` in ``bob.buying`` or ``lake.bob.orders``), or ""."""
     if name.startswith("lake."):
         return name.removeprefix("lake.").rpartition(".")[0].rpartition(".")[2]
@@ -72,20 +72,20 @@ def prefix_of(name: str) -> str:
 
 def full_name(project: str, name: str) -> str:
     """Adds the project prefix to ``name`` unless it is already present."""
-    prefix = prefix_for(project)
-    return name if prefix_of(name) == prefix else _add_prefix(prefix, name)
+    prefix = project_prefix(project)
+    return name if extract_prefix(name) == prefix else _add_prefix(prefix, name)
 
 
 def without_prefix(project: str, name: str) -> str:
     """Strips the project's prefix from a stored name."""
-    return re.sub(rf"(^|\.){prefix_for(project)}(__\d+)?\.", r"\1", name, count=1)
+    return re.sub(rf"(^|\.){project_prefix(project)}(__\d+)?\.", r"\1", name, count=1)
 
 
 def candidate_names(project: str, name: str) -> Iterator[str]:
     """Yields candidate stored names for ``name`` indefinitely, in order of preference."""
     yield from (name, full_name(project, name))
     # Another project took the prefixed name before this one existed, or has the same prefix.
-    yield from (_add_prefix(f"{prefix_for(project)}__{n}", name) for n in count(2))
+    yield from (_add_prefix(f"{project_prefix(project)}__{n}", name) for n in count(2))
 
 
 def _add_prefix(prefix: str, name: str) -> str:
@@ -109,7 +109,7 @@ class NameAllocator:
         self._prefixes = defaultdict[str, set[str]](set)
         for resource in resources:
             project = resource.name if resource.kind == "Project" else resource.project
-            self._prefixes[prefix_for(project)].add(project)
+            self._prefixes[project_prefix(project)].add(project)
             for claim in _claims_of(resource):
                 self._holders[claim].add(project)
         self._last_holder = {claim: each.project for each in former for claim in _claims_of(each)}
@@ -122,8 +122,8 @@ class NameAllocator:
         return next(each for each in names if self._is_free(project, namespace, each, kind))
 
     def _is_free(self, project: str, namespace: str, name: str, kind: str) -> bool:
-        prefix = prefix_of(name)
-        is_foreign = prefix not in ("", prefix_for(project))
+        prefix = extract_prefix(name)
+        is_foreign = prefix not in ("", project_prefix(project))
         protected = set(self._prefixes.get(prefix, ())) if is_foreign else set[str]()
         for claim in _claims(namespace, name, kind):
             if self._holders.get(claim, set()) - {project}:
@@ -134,7 +134,7 @@ class NameAllocator:
 
 
 def _claims_of(resource: Resource) -> Iterator[_Claim]:
-    for namespace, name in names_of(resource):
+    for namespace, name in defined_names(resource):
         yield from _claims(namespace, name, resource.kind)
 
 

@@ -68,7 +68,7 @@ class OwnershipHistory:
                 changes[f"{event.kind}/{event.name}"].append(event)
         self._periods = defaultdict[str, list[_Period]](list)
         for address in current.keys() | changes.keys():
-            for resource, period in _periods(current.get(address), changes[address]):
+            for resource, period in _ownership_periods(current.get(address), changes[address]):
                 for subject in (address, *served_subjects(resource)):
                     self._periods[subject].append(period)
 
@@ -79,7 +79,7 @@ class OwnershipHistory:
         return projects.pop() if len(projects) == 1 else ""
 
 
-def _periods(
+def _ownership_periods(
     resource: Resource | None, changes: Sequence[Event]
 ) -> Iterator[tuple[Resource, _Period]]:
     """Yields each revision of a resource with its validity period, newest first."""

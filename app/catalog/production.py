@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.run_status import gate_failure
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
@@ -20,7 +20,7 @@ def production_version(catalog: Catalog, gallery: Gallery, family: str) -> Model
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         if (spec.family, spec.reference) != (family, CHAMPION):
             continue
-        progress = progress_of(stored.status)
+        progress = progress_from_status(stored.status)
         if progress.serving and progress.target and progress.target.version == champion.version:
             return gallery.get(family, progress.serving.version)
     return champion

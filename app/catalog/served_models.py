@@ -15,7 +15,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.policy import ServingPolicy
 
 
-def policies_of(
+def serving_policies(
     resources: Iterable[Resource], waiting: Collection[str] = ()
 ) -> tuple[ServingPolicy, ...]:
     """Returns the serving policies of models with non-default settings, sorted by name.
@@ -24,7 +24,7 @@ def policies_of(
     replicas know they exist.
     """
     resources = list(resources)
-    projects = projects_in(resources)
+    projects = project_specs(resources)
     policies = (
         ServingPolicy(
             model=model,
@@ -40,7 +40,7 @@ def policies_of(
     return tuple(policy for policy in policies if not policy.is_default or policy.model in waiting)
 
 
-def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
+def project_specs(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
     """Returns project specs by name, with defaults for projects that were never applied."""
     specs = {r.name: ProjectSpec.model_validate(r.spec) for r in resources if r.kind == "Project"}
     return defaultdict(ProjectSpec, specs)
@@ -84,7 +84,7 @@ def served_models(resources: Iterable[Resource]) -> dict[str, Resource]:
     return by_model
 
 
-def services_of(resources: Iterable[Resource]) -> dict[str, str]:
+def services_by_family(resources: Iterable[Resource]) -> dict[str, str]:
     """Maps each model family name to its feature service name."""
     return {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
 
@@ -93,11 +93,11 @@ def request_fields(
     services: Mapping[str, str], library: Library, spec: DeploymentSpec
 ) -> dict[str, str]:
     """Returns a deployment's required request fields and entity keys, or {} if unknown."""
-    plan = plan_of(services, library, spec)
+    plan = deployment_feature_plan(services, library, spec)
     return {} if plan is None else {**plan.request_columns, **plan.key_columns}
 
 
-def plan_of(
+def deployment_feature_plan(
     services: Mapping[str, str], library: Library, spec: DeploymentSpec
 ) -> ServicePlan | None:
     """Returns the feature plan of a deployment's model family, or None if it is not known yet."""

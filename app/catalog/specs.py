@@ -26,7 +26,7 @@ from pydantic import (
 from tondo.app.catalog.conditions import check
 from tondo.app.catalog.cron import check_cron, check_zone
 from tondo.app.catalog.validation import Refused, validate_model
-from tondo.app.catalog.version_facts import CHOICES, example_facts, names_in
+from tondo.app.catalog.version_facts import CHOICES, example_facts, referenced_variables
 from tondo.app.errors import BadInput
 from tondo.app.times import format_time, parse_time, read_duration_or_zero
 from tondo.features.durations import DAY, days, duration, hours, minutes
@@ -70,7 +70,7 @@ def read_version(value: Any) -> Any:
     return value
 
 
-def reference_of(version: int | str) -> int | str:
+def parse_version_reference(version: int | str) -> int | str:
     """Parses a version reference into a version number or an alias name (without ``@``)."""
     text = str(version).removeprefix("@")
     return int(text) if text.isdecimal() else text
@@ -352,7 +352,7 @@ class DeploymentSpec(Spec):
     @property
     def reference(self) -> int | str:
         """The version number, or the alias without its ``@``."""
-        return reference_of(self.version)
+        return parse_version_reference(self.version)
 
     @property
     def served_as(self) -> str:
@@ -436,7 +436,7 @@ class RuleSpec(Spec):
     @classmethod
     def _validate_condition(cls, condition: str, info: ValidationInfo) -> str:
         """Rejects conditions on values that are never available for the rule's trigger."""
-        names, when = names_in(condition) if condition else (), info.data.get("when")
+        names, when = referenced_variables(condition) if condition else (), info.data.get("when")
         if when != ALERT and "alert" in names:
             raise Refused(
                 f"the alert variable is not available with when: {when}", "Use when: alert."

@@ -13,7 +13,12 @@ from typing import Any
 import orjson
 
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.documents import resource_data, resource_from, status_data, status_from
+from tondo.app.catalog.documents import (
+    deserialize_resource,
+    deserialize_status,
+    serialize_resource,
+    serialize_status,
+)
 from tondo.app.catalog.event_chain import (
     CONTENT,
     ChainVerification,
@@ -181,7 +186,7 @@ class Catalog:
         """Returns resources of a kind created at or after ``at`` (UTC µs), sorted by name."""
         return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, at)
 
-    def in_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
+    def list_by_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind that are in any of ``phases``, sorted by name."""
         clauses = (
             f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
@@ -189,7 +194,7 @@ class Catalog:
         )
         return self._select(clauses, kind, *phases)
 
-    def stamps(self) -> dict[str, str]:
+    def resource_revisions(self) -> dict[str, str]:
         """Maps each resource address to a revision token that ignores status updates."""
         query = "SELECT kind || '/' || name, version || '@' || updated FROM resources"
         with self._lock():
@@ -229,7 +234,7 @@ class Catalog:
             stored = self.get(kind, name)
             if stored.status == status or (expect is not None and stored.status != expect):
                 return stored
-            data = status_data(status)
+            data = serialize_status(status)
             query = "UPDATE resources SET status = $1 WHERE kind = $2 AND name = $3"
             self._db.execute(query, (orjson.dumps(data), kind, name))
             if stored.status.phase != status.phase:
@@ -308,7 +313,9 @@ class Catalog:
         query = "SELECT data FROM events WHERE kind = $1 AND action != 'create' ORDER BY position"
         with self._lock():
             events = [orjson.loads(data) for (data,) in self._db.execute(query, (kind,))]
-        return tuple(resource_from(data[_PREVIOUS_KEY]) for data in events if _PREVIOUS_KEY in data)
+        return tuple(
+            deserialize_resource(data[_PREVIOUS_KEY]) for data in events if _PREVIOUS_KEY in data
+        )
 
     def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> StoredResource:
         resource, now = put.resource, self._clock.now()
@@ -317,13 +324,20 @@ class Catalog:
         stored = _next_version(before, resource, now)
         values = (resource.kind, resource.name, stored.generation, stored.version)
         times = (stored.created_at, stored.updated_at)
-        blobs = (orjson.dumps(resource_data(resource)), orjson.dumps(status_data(stored.status)))
+        blobs = (
+            orjson.dumps(serialize_resource(resource)),
+            orjson.dumps(serialize_status(stored.status)),
+        )
         self._db.execute(_UPSERT_SQL, (*values, *times, *blobs))
-        data: dict[str, Any] = {**_summary(resource), CONTENT: digest(blobs[0]), **audit_data}
+        data: dict[str, Any] = {
+            **_summarize_resource(resource),
+            CONTENT: digest(blobs[0]),
+            **audit_data,
+        }
         if before is not None and before.generation != stored.generation:
-            data[_PREVIOUS_KEY] = resource_data(before.resource)
+            data[_PREVIOUS_KEY] = serialize_resource(before.resource)
         elif before is not None and not is_same_except_origin(before.resource, resource):
-            data[_PREVIOUS_METADATA_KEY] = resource_data(before.resource)
+            data[_PREVIOUS_METADATA_KEY] = serialize_resource(before.resource)
         action = "create" if before is None else "update"
         self._record_event(resource.kind, resource.name, stored.generation, action, actor, data)
         return stored
@@ -335,9 +349,9 @@ class Catalog:
         self._db.execute(query, (delete.kind, delete.name))
         self._row_cache.pop((delete.kind, delete.name), None)
         data = {
-            **_summary(stored.resource),
+            **_summarize_resource(stored.resource),
             **audit_data,
-            _PREVIOUS_KEY: resource_data(stored.resource),
+            _PREVIOUS_KEY: serialize_resource(stored.resource),
         }
         self._record_event(delete.kind, delete.name, stored.generation, "delete", actor, data)
 
@@ -425,14 +439,14 @@ def _next_version(previous: StoredResource | None, resource: Resource, now: int)
     )
 
 
-def _summary(resource: Resource) -> dict[str, Any]:
+def _summarize_resource(resource: Resource) -> dict[str, Any]:
     return {"fingerprint": resource.fingerprint, "project": resource.project}
 
 
 def _decode_row(row: Any) -> StoredResource:
     try:
-        resource = resource_from(orjson.loads(row[6]))
-        status = status_from(orjson.loads(row[7]))
+        resource = deserialize_resource(orjson.loads(row[6]))
+        status = deserialize_status(orjson.loads(row[7]))
     except (ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"the catalog row for {row[0]}/{row[1]} cannot be read") from error
     return StoredResource(resource, row[2], row[3], row[4], row[5], status)
@@ -443,5 +457,5 @@ def _decode_event(row: Any) -> Event:
     fields = orjson.loads(data)
     previous_data = fields.pop(_PREVIOUS_KEY, None) or fields.pop(_PREVIOUS_METADATA_KEY, None)
     fields.pop(CONTENT, None)
-    previous = None if previous_data is None else resource_from(previous_data)
+    previous = None if previous_data is None else deserialize_resource(previous_data)
     return Event(position, at, kind, name, action, actor, generation, fields, previous)

@@ -22,7 +22,7 @@ _IMPLAUSIBLE_AGE_DAYS = 3_600
 FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
 
-def facts_of(
+def condition_variables(
     version: ModelVersion, champion: ModelVersion | None, now: int, alert: str = ""
 ) -> Facts:
     """Returns the condition variables for a version and the champion at ``now`` (UTC µs).
@@ -30,7 +30,7 @@ def facts_of(
     ``alert`` is the kind of alert that triggered the rule, if any.
     """
     champion_facts = None if champion is None else _version_facts(champion, now)
-    gain = _gain(version, champion)
+    gain = _gain_over_champion(version, champion)
     return {
         **_version_facts(version, now),
         "champion": champion_facts,
@@ -45,18 +45,18 @@ def example_facts() -> Facts:
     version = ModelVersion(
         family="f", digest="", service="", metrics=(auc,), primary_metric="auc", expires_at=0
     )
-    facts = facts_of(version, version, 0)
+    facts = condition_variables(version, version, 0)
     for group in (facts, facts["champion"]):
         group |= {"labels": defaultdict(str), "metrics": defaultdict(float)}
     return facts
 
 
-def names_in(condition: str) -> Collection[str]:
+def referenced_variables(condition: str) -> Collection[str]:
     """Returns the names that a condition refers to, such as ``champion.labels.team``."""
     return evaluate(condition, example_facts()).values.keys()
 
 
-def metrics_in(condition: str) -> set[str]:
+def referenced_metrics(condition: str) -> set[str]:
     """Returns the metric names that a condition refers to."""
     facts = example_facts()
     evaluate(condition, facts)  # the defaultdicts record every name that is looked up
@@ -118,7 +118,7 @@ def _missing_value() -> None:
     """Returns None. Used as the default factory for missing metrics and labels."""
 
 
-def _gain(version: ModelVersion, champion: ModelVersion | None) -> float | None:
+def _gain_over_champion(version: ModelVersion, champion: ModelVersion | None) -> float | None:
     """Returns how much a version improves on the champion's primary metric."""
     baseline = None if champion is None else champion.metric(version.primary_metric)
     if version.primary is None or baseline is None:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.experiment_status import has_stopped, stored_experiment_state
 from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.store import Catalog
@@ -44,7 +44,7 @@ class ActiveDefinitions:
         return [view for view in views if view.source.name == source.name]
 
 
-def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
+def view_version_consumers(catalog: Catalog, gallery: Gallery) -> Readers:
     """Maps each view version to its consumers. Returns {} if no view was ever replaced."""
     if not catalog.replaced("FeatureView"):
         return {}
@@ -60,7 +60,7 @@ def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
 def _active_model_versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
     """Yields the model versions in use by a deployment or an active experiment."""
     if stored.resource.kind == "Deployment":
-        progress = progress_of(stored.status)
+        progress = progress_from_status(stored.status)
         for candidate in (progress.serving, progress.previous, progress.target):
             if candidate is not None:
                 with suppress(NotFound):

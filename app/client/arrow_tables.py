@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from tondo.app.operations.declaring import AnyOperation
 
 
-def arrow_table(rows: Any) -> pa.Table:
+def to_arrow_table(rows: Any) -> pa.Table:
     """Converts tabular data to an Arrow table, dropping any unnamed pandas index.
 
     See ``read_frame`` for supported inputs. Raises BadInput if the input is not tabular or a column

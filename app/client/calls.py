@@ -93,7 +93,7 @@ class OperationClient(ABC):
 
 def as_documents(resources: Sequence[Resource]) -> list[ResourceDocument]:
     """Converts unsaved resources to documents in ``tondo get -o json`` format."""
-    from tondo.app.catalog.documents import document_of
+    from tondo.app.catalog.documents import to_resource_document
     from tondo.app.catalog.resources import StoredResource
 
-    return [document_of(StoredResource(each, 0, 0, 0, 0)) for each in resources]
+    return [to_resource_document(StoredResource(each, 0, 0, 0, 0)) for each in resources]

@@ -64,7 +64,9 @@ def is_operator(submitter: Submitter) -> bool:
     from tondo.app.api.callers import Callers
 
     return (
-        Callers(_submitter_platform(submitter)).by_job(job_token()).may(Role.OPERATOR, EVERYWHERE)
+        Callers(_submitter_platform(submitter))
+        .authenticate_job(job_token())
+        .may(Role.OPERATOR, EVERYWHERE)
     )
 
 
@@ -173,12 +175,12 @@ class JobStore(Remote):
     ) -> FinishedRun:
         """Trains in this process, once the control API has accepted the request."""
         from tondo.app.runs.service.request import load_run_request
-        from tondo.app.runs.service.training import run_here
+        from tondo.app.runs.service.training import run_in_process
 
         self._check_home("train", "Train in a separate job: pass --job, or local=False.")
         run = self.start_training(model, {**request, "inJob": True}, project)
         platform = _submitter_platform(self._submitter)
-        run_here(platform, load_run_request(platform.home.training / run), advance)
+        run_in_process(platform, load_run_request(platform.home.training / run), advance)
         return self._ended(self.run(run))
 
     def _check_home(self, action: str, hint: str) -> None:

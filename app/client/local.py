@@ -180,13 +180,13 @@ class Store(Installation):
         advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
         """Trains in this process. ``request`` is the ``POST /runs`` body without ``family``."""
-        from tondo.app.runs.service.training import run_here
+        from tondo.app.runs.service.training import run_in_process
         from tondo.app.runs.service.training_quota import check_training_quota
 
         with self._audit_failure("", model, "train"):
             run = self._request(model, request, project)
             check_training_quota(self._platform, run.family, run.run_id)
-        run_here(self._platform, run, advance)
+        run_in_process(self._platform, run, advance)
         return self._ended(self.run(run.run_id))
 
     def _request(

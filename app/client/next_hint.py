@@ -9,7 +9,7 @@ from tondo.app.errors import TondoError
 from tondo.app.terminal.output import note
 
 
-def show_next() -> None:
+def suggest_next_command() -> None:
     """Prints a suggested next command if stderr is a terminal."""
     if not sys.stderr.isatty():
         return

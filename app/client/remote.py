@@ -23,7 +23,7 @@ from tondo.app.client.installation import Installation
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import detect_project
 from tondo.app.models.service.batch_predictions import is_lake_table
-from tondo.app.operations.declaring import ROWS, AnyOperation, Page
+from tondo.app.operations.declaring import ROWS_FIELD, AnyOperation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import pack_project
 from tondo.app.runs.service.request import job_of
@@ -105,7 +105,7 @@ class Remote(Installation):
             yield {name: self._send(name, paths) for name, paths in paths_by_field.items()}
 
     def _send(self, field: str, paths: str | list[str]) -> str | list[str]:
-        send = self._connection.send_rows if field == ROWS else self._connection.send
+        send = self._connection.send_rows if field == ROWS_FIELD else self._connection.send
         return send(Path(paths)) if isinstance(paths, str) else [send(Path(p)) for p in paths]
 
     def _known_views(self) -> Sequence[FeatureView]:

@@ -26,7 +26,7 @@ class _Session:
     platform: Platform | None = None
 
 
-_current: ContextVar[_Session] = ContextVar("tondo_session")
+_current_session: ContextVar[_Session] = ContextVar("tondo_session")
 
 
 @contextmanager
@@ -34,17 +34,17 @@ def new_session(command: str = "this command") -> Iterator[None]:
     """Creates the context for one CLI invocation, which opens the installation at most once."""
     from tondo.app.client.display import in_cli_command
 
-    token, notes_token = _current.set(_Session(command)), in_cli_command.set(True)
+    token, notes_token = _current_session.set(_Session(command)), in_cli_command.set(True)
     try:
         yield
     finally:
-        _current.reset(token)
+        _current_session.reset(token)
         in_cli_command.reset(notes_token)
 
 
 def use_config(config: Path | None) -> None:
     """Sets the settings file for the current CLI invocation."""
-    _current.get().config = config
+    _current_session.get().config = config
 
 
 def platform() -> Platform:
@@ -57,7 +57,7 @@ def platform() -> Platform:
     from tondo.app.installation.current_project import detect_project
     from tondo.app.installation.settings import URL_VARIABLE, remote_endpoint
 
-    session = _current.get()
+    session = _current_session.get()
     if (submitter := _submitter()) is not None:
         from tondo.app.client.in_job import local_platform
 
@@ -101,7 +101,7 @@ def require_operator_in_job() -> None:
         from tondo.app.client.in_job import deny_operator_command, is_operator
 
         if not is_operator(submitter):
-            deny_operator_command(submitter, _current.get().command)
+            deny_operator_command(submitter, _current_session.get().command)
 
 
 def _submitter() -> Submitter | None:

@@ -16,7 +16,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import hop_of
 
 _PARSING_OPTIONS = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
@@ -171,7 +171,9 @@ def _load_options(source: Source) -> dict[str, object]:
     """Returns the source options that affect which rows and values are stored at ingestion."""
     options = {name: getattr(source, name) for name in _PARSING_OPTIONS}
     expect = source.expect
-    rules = {structure(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
+    rules = (
+        {structural_key(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
+    )
     if source.unique_columns:
         rules.add(frozenset(source.unique_columns))
     return options | {"expect": set() if source.keeps_unexpected else rules}

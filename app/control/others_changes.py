@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.differences import difference_lines, differences
+from tondo.app.catalog.differences import diff_resources, difference_lines
 from tondo.app.catalog.history import CHANGE_ACTIONS, CREATE
 from tondo.app.catalog.resources import Resource, is_same_except_origin
 from tondo.app.catalog.specs import DeploymentSpec
@@ -102,7 +102,7 @@ def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) ->
         return
     fields = [
         each.data()
-        for each in differences(first_change.was, current)
+        for each in diff_resources(first_change.was, current)
         if each.field != "metadata.origin"
     ]
     if fields:

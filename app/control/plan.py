@@ -9,10 +9,10 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
-from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.dependents import dependencies_of, dependents_of
 from tondo.app.catalog.experiment_status import has_stopped
-from tondo.app.catalog.namespaces import STREAM, TABLE, names_of
+from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.results import (
     ChangeSet,
@@ -166,7 +166,7 @@ def _validate_resources(
     resources: Sequence[Resource], stopped: Collection[str], old_versions: Sequence[Resource]
 ) -> Library:
     """Validates the resources and returns their library. Raises DefinitionError on conflicts."""
-    library = library_of(resources, old_versions)
+    library = build_library(resources, old_versions)
     check_fallbacks(resources, library)
     check_chains(resources)
     check_rollouts(resources, library)
@@ -239,10 +239,10 @@ def _shared_storage_warnings(
     """Yields warnings for new or changed sources that use another project's table or stream."""
     projects: dict[tuple[str, str], set[str]] = {}
     for source in (each for each in resources if each.kind == "Source" and each.project):
-        for space, name in names_of(source):
+        for space, name in defined_names(source):
             projects.setdefault((space, name), set()).add(source.project)
     for source in (each for each in changed_resources if each.kind == "Source" and each.project):
-        for space, name in names_of(source):
+        for space, name in defined_names(source):
             other_projects = sorted(projects[space, name] - {source.project})
             if space in (TABLE, STREAM) and other_projects:
                 yield (

@@ -13,8 +13,13 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.dependents import dependents_of
-from tondo.app.catalog.deployment_status import progress_of, status_of
-from tondo.app.catalog.documents import document_of, resource_data, resource_from, status_from
+from tondo.app.catalog.deployment_status import progress_from_status, status_from_progress
+from tondo.app.catalog.documents import (
+    deserialize_resource,
+    deserialize_status,
+    serialize_resource,
+    to_resource_document,
+)
 from tondo.app.catalog.experiment_status import (
     RUNNING,
     has_stopped,
@@ -30,7 +35,7 @@ from tondo.app.catalog.results import (
 from tondo.app.catalog.run_status import save_run
 from tondo.app.catalog.specs import DRIFT, DeploymentSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import readers_in
+from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.others_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
 from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
@@ -45,7 +50,7 @@ if TYPE_CHECKING:
     from tondo.app.deployments.results import UndoneRollout
 
 
-KEY = "Key"
+KEY_KIND = "Key"
 """The kind used for API keys in the audit log. Keys are not catalog resources."""
 TableSizesProvider = Callable[[], Mapping[str, TableSize]]
 
@@ -102,9 +107,9 @@ class ControlService:
         The ``readers`` key maps each view version to the resources that consume it.
         """
         return {
-            "resources": [resource_data(s.resource) for s in self.catalog.list(*DEFINITIONS)],
-            "replaced": [resource_data(each) for each in self.catalog.replaced("FeatureView")],
-            "readers": readers_in(self.catalog, self.gallery),
+            "resources": [serialize_resource(s.resource) for s in self.catalog.list(*DEFINITIONS)],
+            "replaced": [serialize_resource(each) for each in self.catalog.replaced("FeatureView")],
+            "readers": view_version_consumers(self.catalog, self.gallery),
         }
 
     def delete(self, kind: str, name: str, actor: str = "") -> ResourceDocument:
@@ -129,7 +134,7 @@ class ControlService:
         check_tiers(others, remaining)  # deleting a Project resets its tier to the default
         deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted]
         self.catalog.write(deletes, actor, reason)
-        return [document_of(stored) for stored in deleted]
+        return [to_resource_document(stored) for stored in deleted]
 
     def create_version(self, draft: Mapping[str, Any]) -> dict[str, Any]:
         """Registers a model version and assigns it the next version number."""
@@ -163,17 +168,21 @@ class ControlService:
         attribution = f"by {actor or 'an unknown user'}" + (f": {reason}" if reason else "")
 
         def apply_command(status: Status, now: int) -> Status:
-            return status_of(
-                ROLLOUT_ACTIONS[order](name, progress_of(status), attribution, now), now, status
+            return status_from_progress(
+                ROLLOUT_ACTIONS[order](name, progress_from_status(status), attribution, now),
+                now,
+                status,
             )
 
         data = {"order": order, "reason": reason}
-        return document_of(self.catalog.order("Deployment", name, apply_command, actor, data))
+        return to_resource_document(
+            self.catalog.order("Deployment", name, apply_command, actor, data)
+        )
 
     def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
         """Rolls back a deployment by reverting its alias or pinned version."""
         stored = self.catalog.get("Deployment", name)
-        progress = progress_of(stored.status)
+        progress = progress_from_status(stored.status)
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         last_good = progress.previous if progress.target == progress.serving else progress.serving
         if last_good is None or progress.target is None:
@@ -200,7 +209,7 @@ class ControlService:
                 mark_stopped(stored_experiment_state(status), why, now), status, now
             )
 
-        return document_of(self.catalog.order("Experiment", name, stop, actor, data))
+        return to_resource_document(self.catalog.order("Experiment", name, stop, actor, data))
 
     def adapt_experiment(
         self, name: str, shares: Sequence[float], why: str, actor: str = ""
@@ -215,7 +224,9 @@ class ControlService:
             return to_experiment_status(updated, status, now)
 
         data = {"order": "adapt", "reason": why}
-        return document_of(self.catalog.order("Experiment", name, update_shares, actor, data))
+        return to_resource_document(
+            self.catalog.order("Experiment", name, update_shares, actor, data)
+        )
 
     def note(
         self, kind: str, name: str, action: str, what: str, actor: str = "", reason: str = ""
@@ -228,13 +239,15 @@ class ControlService:
     ) -> ResourceDocument:
         """Creates or updates a training run and its status."""
         with self._run_lock:
-            return document_of(save_run(self.catalog, name, spec, status_from(status), project))
+            return to_resource_document(
+                save_run(self.catalog, name, spec, deserialize_status(status), project)
+            )
 
     def accept_run(self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any]) -> None:
         """Records a newly submitted run, unless its job has already recorded it."""
         with self._run_lock:
             if self.catalog.find("Run", name) is None:
-                save_run(self.catalog, name, spec, status_from(status))
+                save_run(self.catalog, name, spec, deserialize_status(status))
 
     def record_check(
         self, name: str, status: Mapping[str, Any], rules: Mapping[str, Sequence[Any]] | None = None
@@ -243,7 +256,7 @@ class ControlService:
 
         ``rules`` maps each of the monitor's rules to a (triggered, reason) pair.
         """
-        before, latest = self.catalog.get("Monitor", name), status_from(status)
+        before, latest = self.catalog.get("Monitor", name), deserialize_status(status)
         monitor_conditions = tuple(
             each.since(before.status, latest.detail["at"]) for each in latest.conditions
         )
@@ -258,12 +271,12 @@ class ControlService:
             )
             conditions = stored.status.with_conditions(latest.detail["at"], condition)
             self.catalog.set_status("Rule", rule, Status(stored.generation, WATCHING, conditions))
-        return document_of(self.catalog.set_status("Monitor", name, new_status))
+        return to_resource_document(self.catalog.set_status("Monitor", name, new_status))
 
     def _plan(
         self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool
     ) -> Plan:
-        desired = [resource_from(data) for data in resources]
+        desired = [deserialize_resource(data) for data in resources]
         return plan_against_catalog(
             self.catalog, self.gallery, desired, whole, self.sizes(), is_undo=is_undo
         )
@@ -271,4 +284,7 @@ class ControlService:
 
 def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:
     """Serializes the arguments for the ``plan`` and ``apply`` commands."""
-    return {"resources": [resource_data(resource) for resource in resources], "whole": list(whole)}
+    return {
+        "resources": [serialize_resource(resource) for resource in resources],
+        "whole": list(whole),
+    }

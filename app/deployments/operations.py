@@ -7,9 +7,9 @@ from urllib.parse import quote
 
 from pydantic import BaseModel, ConfigDict
 
-from tondo.app.access.hints import hint_for
+from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.data.service.online import stale_service_remarks
@@ -58,7 +58,7 @@ def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus
     """Returns a rollout's stages and the results of the latest stage."""
     state = get_rollout_status(platform, deployment)
     project = subject_project_lookup(platform)(f"Deployment/{deployment}")
-    return {**state, "hint": hint_for(who, state["hint"], project)}
+    return {**state, "hint": adapt_hint_to_role(who, state["hint"], project)}
 
 
 @operation("POST", "/rollouts/{deployment}", Role.OWNER)
@@ -97,7 +97,7 @@ def predict(
     """Sends one request to the prediction service."""
     name = scope_to_caller(platform, who).resolve_model(model)
     with platform.catalog() as catalog:
-        chain = chains_in(each.resource for each in catalog.list("Chain")).get(name)
+        chain = chains_by_model_name(each.resource for each in catalog.list("Chain")).get(name)
     if chain is None:
         _deployment_spec(platform, who, model)
     else:

@@ -19,12 +19,12 @@ from tondo.app.discovery.results import (
 from tondo.app.discovery.service.describe import describe as describe_in
 from tondo.app.discovery.service.graph import owner_addresses
 from tondo.app.discovery.service.index import FeatureFilters
-from tondo.app.discovery.service.search import applied_features, search_index
+from tondo.app.discovery.service.search import open_applied_index, search_index
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import not_found, scope_to_caller
+from tondo.app.operations.permissions import not_found_error, scope_to_caller
 from tondo.app.operations.project_lookup import subject_project_lookup
 
 
@@ -43,7 +43,7 @@ def search_features(
 ) -> FeatureMatches:
     """Returns the matching features, best match first, and the total count."""
     filters = FeatureFilters(owner, tag, entity, source, deprecated)
-    with applied_features(platform) as discovery:
+    with open_applied_index(platform) as discovery:
         if who.may(Role.VIEWER, EVERYWHERE):
             return search_index(discovery, text, filters, limit, offset)
         matches = search_index(discovery, text, filters)
@@ -67,16 +67,16 @@ def describe(
     ``usersElsewhere`` is the number of consumers in projects that the caller cannot access.
     """
     try:
-        with applied_features(platform) as discovery:
+        with open_applied_index(platform) as discovery:
             description = describe_in(
                 discovery, scope_to_caller(platform, who).resolve_reference(of)
             )
     except NotFound:
         if who.may(Role.VIEWER, EVERYWHERE):
             raise
-        raise not_found("", of) from None
+        raise not_found_error("", of) from None
     if not node_filter(platform, who)(_lineage_name(description)):
-        raise not_found("", of)
+        raise not_found_error("", of)
     if "view" in description:
         add_statistics(platform.home, description)
     redact_consumers(platform, who, description)

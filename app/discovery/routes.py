@@ -12,7 +12,7 @@ from tondo.app.discovery import operations
 from tondo.app.discovery.results import FeatureDescription, LineageGraph, ViewDescription
 from tondo.app.discovery.service.describe import describe_feature, describe_view
 from tondo.app.discovery.service.graph import build_lineage_graph
-from tondo.app.discovery.service.search import applied_features
+from tondo.app.discovery.service.search import open_applied_index
 from tondo.app.operations.declaring import Scope
 
 routes = Routes("Features")
@@ -26,7 +26,7 @@ def show_view(
 
     ``usersElsewhere`` is the number of consumers in projects that the caller cannot access.
     """
-    with applied_features(platform) as discovery:
+    with open_applied_index(platform) as discovery:
         description = (
             describe_feature(discovery, view, feature)
             if feature
@@ -44,5 +44,5 @@ def lineage(
     of: Annotated[str, Query(description="A node: `feature/VIEW:*` or `column/SOURCE.COLUMN`.")],
 ) -> LineageGraph:
     """Returns the graph of a node's upstream and downstream dependencies."""
-    with applied_features(platform) as discovery:
+    with open_applied_index(platform) as discovery:
         return build_lineage_graph(discovery.index, of, operations.node_filter(platform, who))

@@ -53,8 +53,8 @@ def erase(
     """
     from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
-    from tondo.app.erasure.service.job import subject_of
-    from tondo.app.erasure.service.scope import scope_of
+    from tondo.app.erasure.service.job import parse_subject
+    from tondo.app.erasure.service.scope import compute_scope
     from tondo.app.installation.audit_log.entries import DRY_RUN
 
     include, exclude = include or [], exclude or []
@@ -62,9 +62,9 @@ def erase(
         definitions = library(project)
         with usage():
             name = platform().called("Entity", entity)
-            subject = subject_of(definitions, name, parse_pairs(key, "--key"))
+            subject = parse_subject(definitions, name, parse_pairs(key, "--key"))
     with audit_failures(platform(), name), usage():
-        scope = scope_of(platform(), definitions, subject, include, exclude)
+        scope = compute_scope(platform(), definitions, subject, include, exclude)
         plan = scope.data()
     if dry_run:
         record_attempt(platform(), name, DRY_RUN)

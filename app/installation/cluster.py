@@ -76,7 +76,7 @@ class Cluster:
 
     def alive(self) -> bool:
         """Returns whether the head process is running. Always True for an external cluster."""
-        return not self.owned or same_process(self.pid, self.started_at)
+        return not self.owned or is_same_process(self.pid, self.started_at)
 
 
 def read_cluster(path: Path) -> Cluster | None:
@@ -109,7 +109,7 @@ def write_cluster(path: Path, cluster: Cluster) -> None:
     write_private(path, orjson.dumps(asdict(cluster), option=orjson.OPT_INDENT_2).decode())
 
 
-def same_process(pid: int, started_at: float) -> bool:
+def is_same_process(pid: int, started_at: float) -> bool:
     """Returns whether the process with this pid and start time is alive and not a zombie."""
     try:
         process = psutil.Process(pid)

@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.definitions import library_of, views_in
+from tondo.app.catalog.definitions import build_library, views_in
 from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, lent_views
 from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import ActiveDefinitions, readers_in
+from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
 from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
@@ -272,7 +272,7 @@ class Platform:
         files, marks = self._remote_folders(folder / "files"), self._storage(folder / "marks")
         remote = Snapshots(folder, StoredArtifacts(files), ObjectMarkerStore(marks))
         if folder.exists():  # local snapshots that predate object storage
-            remote.take_over(local)
+            remote.copy_latest_from(local)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
         return remote
 
@@ -400,13 +400,13 @@ class Platform:
         """Returns all applied definitions, filling in missing source schemas from the lake."""
         with self.catalog() as catalog:
             resources = [stored.resource for stored in catalog.list(*DEFINITIONS)]
-            library = library_of(resources, catalog.replaced("FeatureView"))
+            library = build_library(resources, catalog.replaced("FeatureView"))
         return self.with_table_schemas(library)
 
     def active_definitions(self) -> ActiveDefinitions:
         """Returns the current definitions, plus the consumers of superseded view versions."""
         with self.catalog() as catalog, self.gallery() as gallery:
-            return ActiveDefinitions(self.library(), readers_in(catalog, gallery))
+            return ActiveDefinitions(self.library(), view_version_consumers(catalog, gallery))
 
     def known_views(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""

@@ -14,7 +14,7 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.postgres_foundation import FOUNDATION
+from tondo.app.installation.postgres_foundation import BASE_SCHEMA_SQL
 from tondo.app.installation.postgres_link import (
     PostgresConnection,
     open_connection,
@@ -65,7 +65,7 @@ class PostgresSchema(Database):
         try:
             with db.transaction():
                 if not _schema_exists(db):
-                    db.execute(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}")
+                    db.execute(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {BASE_SCHEMA_SQL}")
                 db.execute(schema["postgres"])
                 upgrade(db)
                 db.begin_term(f"{who} (process {os.getpid()} on {socket.gethostname()})")

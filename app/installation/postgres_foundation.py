@@ -6,7 +6,7 @@ the stored format, including ``json_extract``, which only older releases call.
 
 from __future__ import annotations
 
-FOUNDATION = """
+BASE_SCHEMA_SQL = """
 CREATE TABLE about (format BIGINT, term BIGINT, writer TEXT);
 INSERT INTO about VALUES (0, 0, '');
 

@@ -25,7 +25,7 @@ def requested_family(folder: Path) -> str | None:
         return None
 
 
-def stored_run(platform: Platform, text: str) -> StoredResource:
+def find_stored_run(platform: Platform, text: str) -> StoredResource:
     """Finds a run by name, unique name suffix, or the model version that it produced.
 
     Versions have the form ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.

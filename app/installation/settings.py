@@ -45,7 +45,7 @@ PROJECT_VARIABLE = "TONDO_PROJECT"
 """Selects the project for commands, regardless of the working directory."""
 SUBMITTER_VARIABLE = "TONDO_SUBMITTER"
 """Set by the platform in each job to identify its submitter."""
-_NOT_SETTINGS = frozenset(
+_NON_SETTING_VARIABLES = frozenset(
     {
         CONFIG_VARIABLE,
         CLUSTER_VARIABLE,
@@ -624,7 +624,9 @@ def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> d
 def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
     keys = variables()
     merged = copy.deepcopy(data)
-    for name in sorted(n for n in environ if n.startswith(PREFIX) and n not in _NOT_SETTINGS):
+    for name in sorted(
+        n for n in environ if n.startswith(PREFIX) and n not in _NON_SETTING_VARIABLES
+    ):
         if name not in keys:
             raise SettingsError(
                 f"environment variable {name} does not match any setting",

@@ -10,7 +10,12 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 
 from tondo.app.catalog.chains import prediction_log_projects
-from tondo.app.catalog.namespaces import candidate_names, prefix_for, prefix_of, without_prefix
+from tondo.app.catalog.namespaces import (
+    candidate_names,
+    extract_prefix,
+    project_prefix,
+    without_prefix,
+)
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
@@ -147,7 +152,7 @@ class _TableOwners:
 
     def prefix_owners(self, table: str) -> set[str]:
         """Returns the projects whose prefix matches the table's name."""
-        return {each for each in self._projects if prefix_for(each) == prefix_of(table)}
+        return {each for each in self._projects if project_prefix(each) == extract_prefix(table)}
 
     def log_like_tables(self) -> list[str]:
         """Returns the existing or declared tables whose names have the prediction log prefix."""

@@ -14,7 +14,7 @@ from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.project_lookup import SLASH
+from tondo.app.operations.project_lookup import ESCAPED_SLASH
 from tondo.app.times import read_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import project_of_key
@@ -86,6 +86,6 @@ def _unknown_project_warnings(platform: Platform, who: Identity, projects: set[s
 @operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)
 def revoke_key(platform: Platform, who: Identity, key: str) -> RevokedApiKey:
     """Revokes an API key. Owners can revoke the keys of their projects."""
-    key = key.replace(SLASH, "/")
+    key = key.replace(ESCAPED_SLASH, "/")
     revoke(platform, owners.stored_name(who, key))
     return {"revoked": key}

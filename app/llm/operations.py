@@ -31,7 +31,7 @@ from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, scope_to_caller
-from tondo.app.operations.project_lookup import SLASH
+from tondo.app.operations.project_lookup import ESCAPED_SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.prompts.store import PRODUCTION, project_of
@@ -85,7 +85,7 @@ def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[Ll
     """
     if who.may(Role.VIEWER, EVERYWHERE):
         return spending.accounts(platform, unlimited)
-    return spending.accounts_of(platform, who.roles.keys(), unlimited)
+    return spending.project_accounts(platform, who.roles.keys(), unlimited)
 
 
 @operation("GET", "/llm/costs", Role.VIEWER, Scope.CHOSEN)
@@ -183,7 +183,7 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
     """
     from tondo.app.llm.service.assembly import open_prompts
 
-    name = prompt.replace(SLASH, "/")
+    name = prompt.replace(ESCAPED_SLASH, "/")
     if not (project_of(name) or who.may(Role.OPERATOR, EVERYWHERE)):
         name = f"{scope_to_caller(platform, who).project or EVERYWHERE}/{name}"
     require_role(who, Role.DEVELOPER, project_of(name) or EVERYWHERE)
@@ -212,7 +212,7 @@ def resolve_prompt(platform: Platform, who: Identity, reference: str) -> PromptT
     """Looks up a prompt by ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``, or raises NotFound."""
     from tondo.app.llm.service.assembly import open_prompts
 
-    name, _, version = reference.replace(SLASH, "/").partition("@")
+    name, _, version = reference.replace(ESCAPED_SLASH, "/").partition("@")
     project = project_of(name)
     if not who.may(Role.VIEWER, project or EVERYWHERE):
         project = scope_to_caller(platform, who).project

@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import NotFound, TondoError, usage
-from tondo.app.runs.commands.training import format_omitted_features, train_text
+from tondo.app.runs.commands.training import format_omitted_features, format_training_result
 from tondo.app.terminal.output import (
     Columns,
     Output,
@@ -27,7 +27,7 @@ from tondo.app.terminal.output import (
     show_one,
 )
 from tondo.app.terminal.progress import progress
-from tondo.app.terminal.shared_options import reads_files
+from tondo.app.terminal.shared_options import with_file_format_options
 from tondo.app.times import format_time, parse_time
 from tondo.features.values.number_text import score_text
 
@@ -235,7 +235,7 @@ def compare(
                 "The metrics come from different test sets. Only the confidence interval "
                 "was computed on the same rows."
             )
-        note(_difference_text(result))
+        note(_format_difference(result))
     show_list(rows, columns, output, none="Neither version has any metrics.")
 
 
@@ -243,7 +243,7 @@ def _format_interval(row: ComparedModelMetric) -> str:
     return f"{row['low']:+.4f} to {row['high']:+.4f}" if "low" in row else ""
 
 
-def _difference_text(result: ModelDifference) -> str:
+def _format_difference(result: ModelDifference) -> str:
     """Describes whether the difference between two versions is significant."""
     values = f"{score_text(result['first'])} and {score_text(result['second'])}"
     verdict = "is not significant" if result["mayBeChance"] else "is significant"
@@ -386,7 +386,7 @@ def compress(
     """
     with usage():
         result = current_client().compress(reference, max_loss=max_loss, register=register)
-    show_one(result, output, lambda: _variants_text(result))
+    show_one(result, output, lambda: _format_variants(result))
 
 
 @app.command("import")
@@ -450,7 +450,7 @@ def import_model(
         classes=[name.strip() for name in classes.split(",")] if classes else (),
         model_output=model_output,
     )
-    show_one(result, output, lambda: _import_text(result))
+    show_one(result, output, lambda: _format_import_result(result))
 
 
 @app.command("export")
@@ -468,7 +468,7 @@ def export_model(
 
 
 @app.command()
-@reads_files
+@with_file_format_options
 def predict(
     reference: Reference,
     spine: Annotated[
@@ -510,10 +510,10 @@ def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
 
 
-def _import_text(result: TrainingResult | ImportedModel) -> str:
+def _format_import_result(result: TrainingResult | ImportedModel) -> str:
     """Formats the result of an import."""
     if "origin" not in result:
-        return train_text(result)
+        return format_training_result(result)
     origin = result["origin"]
     source = (
         f"{origin['version']} from the installation with key {origin['key']}"
@@ -523,7 +523,7 @@ def _import_text(result: TrainingResult | ImportedModel) -> str:
     return f"{result['version']} is {source}"
 
 
-def _variants_text(result: CompressionResult) -> str:
+def _format_variants(result: CompressionResult) -> str:
     """Formats the compression variants as a table, followed by the selected variant."""
     header = ["VARIANT", result["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
     cells = [
@@ -542,7 +542,7 @@ def _variants_text(result: CompressionResult) -> str:
     selected = next(row for row in result["variants"] if row["variant"] == result["picked"])
     dropped = [name for name in selected["without"] if name not in original["without"]]
     lines += [f"dropped columns: {', '.join(dropped)}"] if dropped else []
-    lines += [train_text(result["registered"])] if result["registered"] else []
+    lines += [format_training_result(result["registered"])] if result["registered"] else []
     return "\n".join(lines)
 
 

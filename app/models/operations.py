@@ -214,7 +214,7 @@ def aliases(
     with platform.gallery() as gallery:
         check_family(gallery, family)
         moves = gallery.history(family)
-    return models.aliases_as_of(moves, parse_time(at)) if at else models.moves(moves)
+    return models.aliases_as_of(moves, parse_time(at)) if at else models.alias_history_rows(moves)
 
 
 @operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)

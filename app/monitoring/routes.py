@@ -11,7 +11,7 @@ from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.monitoring.results.drift import RecordedDriftCheck
 from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
 from tondo.app.monitoring.service.acting import results
-from tondo.app.monitoring.service.latest_answers import latest_answers
+from tondo.app.monitoring.service.latest_answers import read_latest_predictions
 from tondo.app.monitoring.service.served_check import get_prediction_record
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import visible_families
@@ -42,4 +42,4 @@ def latest_predictions(
     platform: PlatformDep, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
 ) -> list[LoggedPrediction]:
     """Returns a model family's latest logged predictions, newest first."""
-    return latest_answers(platform.lake(), family, limit)
+    return read_latest_predictions(platform.lake(), family, limit)

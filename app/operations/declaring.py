@@ -30,13 +30,13 @@ from tondo.app.installation.audit_log.record import audit_attempt, record_failur
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import call_outcome, subject_of, summarize_request
 from tondo.app.operations.permissions import (
-    forbidden,
+    missing_role_error,
     require_role,
     require_visible,
     scope_to_caller,
 )
-from tondo.app.operations.project_lookup import SLASH, SUBJECTS, resolve_path_names
-from tondo.app.operations.reach import role_for
+from tondo.app.operations.project_lookup import ESCAPED_SLASH, SUBJECTS, resolve_path_names
+from tondo.app.operations.reach import required_role_for_kind
 from tondo.app.operations.starting_runs import check_run_recorded
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import status_of
@@ -51,7 +51,7 @@ R = TypeVar("R", covariant=True)
 Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
 """An HTML page returned by an operation."""
-ROWS = "rows"
+ROWS_FIELD = "rows"
 """The request field for data files. It is the only field that also accepts folders."""
 _FILE_SCHEMA: dict[str, Any] = {"format": "file"}
 
@@ -103,7 +103,7 @@ class Operation(Generic[P, R]):
         if not self.changes:
             return self.function(*arguments, **kwargs)
         bound = self.signature.bind(*arguments, **kwargs).arguments
-        return self._recorded(bound["platform"], caller.get() or local_identity(), bound)
+        return self._run_with_audit(bound["platform"], caller.get() or local_identity(), bound)
 
     @property
     def name(self) -> str:
@@ -172,7 +172,7 @@ class Operation(Generic[P, R]):
         for name, parameter in self.signature.parameters.items():
             if parameter.annotation in (Platform, Identity):
                 arguments[name] = dependencies[parameter.annotation]
-        return self._recorded(platform, who, arguments)
+        return self._run_with_audit(platform, who, arguments)
 
     def check(self, platform: Platform, who: Identity, **arguments: Any) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
@@ -186,7 +186,8 @@ class Operation(Generic[P, R]):
         """Returns the HTTP method, path, body and query for a call to the control API."""
         path_params = self._path_params(arguments)
         names = {
-            name: quote(text.replace("/", SLASH), safe="") for name, text in path_params.items()
+            name: quote(text.replace("/", ESCAPED_SLASH), safe="")
+            for name, text in path_params.items()
         }
         path = self.path.format(**names)
         query = {
@@ -212,7 +213,7 @@ class Operation(Generic[P, R]):
                 self._record_refusal(platform, arguments, error)
             raise
 
-    def _recorded(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> R:
+    def _run_with_audit(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> R:
         function: Callable[..., R] = self.function
         if not self.is_always_recorded:
             with self.audit_errors(platform, who, arguments):
@@ -303,12 +304,14 @@ def check_caller(
             projects = require_visible(who, platform, names)
         for project in projects:
             if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
-                role = role_for(parse_kind(names["kind"]))  # report the role actually required
+                role = required_role_for_kind(
+                    parse_kind(names["kind"])
+                )  # report the role actually required
             require_role(who, role, project)
     elif scope is Scope.EVERYWHERE:
         require_role(who, role, EVERYWHERE)
-    elif not who.may_somewhere(role):
-        raise forbidden(who, role, "any project")
+    elif not who.has_role_in_any_project(role):
+        raise missing_role_error(who, role, "any project")
     return names
 
 

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
+from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.project_lookup import projects_by_family, projects_of, subject_of
+from tondo.app.operations.project_lookup import projects_by_family, projects_in_path, subject_of
 from tondo.app.operations.project_quotas import quota_projects_in_path
 from tondo.serving.errors import Forbidden
 
@@ -27,7 +27,7 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
     if identity.may(role, project):
         return
     if project == EVERYWHERE or role is Role.OPERATOR:
-        raise forbidden(identity, role, "all projects")
+        raise missing_role_error(identity, role, "all projects")
     if not identity.may(Role.VIEWER, project):
         raise no_access_error(identity, role)
     current_role = identity.role_in(project)
@@ -36,13 +36,13 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
         f"{identity.name} needs the {role.word} role in project {project}, "
         f"but has the {current_role.word} role"
     )
-    if identity.name.startswith(KEY):
+    if identity.name.startswith(KEY_PREFIX):
         raise Forbidden(message, f"Ask an owner of {project} for a key with the {role.word} role.")
     member = f"{identity.name}: {role.word}"
     raise Forbidden(message, f'Ask an owner of {project} to add "{member}" to its members.')
 
 
-def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
+def missing_role_error(identity: Identity, role: Role, where: str) -> Forbidden:
     """Builds the Forbidden error for a caller who lacks ``role``.
 
     ``where`` is the scope in which the role is required: "all projects" or ``ANY_PROJECT``.
@@ -63,12 +63,12 @@ def no_access_error(identity: Identity, role: Role) -> Forbidden:
 
 
 def _access_hint(identity: Identity, role: Role) -> str:
-    if identity.name.startswith(KEY):
+    if identity.name.startswith(KEY_PREFIX):
         return f"Ask an owner of the project for a key with the {role.word} role."
     return f'Ask an owner of the project to add "{identity.name}: {role.word}" to its members.'
 
 
-def not_found(noun: str, name: str) -> NotFound:
+def not_found_error(noun: str, name: str) -> NotFound:
     """Builds the error used for both missing and hidden resources.
 
     ``name`` must be what the caller sent, since a stored name can reveal its project.
@@ -84,7 +84,7 @@ def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
     except NotFound:
         if identity.may(Role.VIEWER, EVERYWHERE):
             raise
-        raise not_found(noun, name) from None
+        raise not_found_error(noun, name) from None
 
 
 def scope_to_caller(platform: Platform, who: Identity) -> Platform:
@@ -107,7 +107,7 @@ def require_visible(
     if quota_projects := quota_projects_in_path(platform, identity, path):
         return quota_projects
     with mask_not_found(identity, *subject_of(path)):
-        projects = projects_of(platform, path)
+        projects = projects_in_path(platform, path)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
             raise NotFound("the resource's project is not visible to the caller")
     return projects

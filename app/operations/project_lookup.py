@@ -10,13 +10,13 @@ from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.run_lookup import stored_run
+from tondo.app.installation.run_lookup import find_stored_run
 from tondo.training.gallery import read_reference
 
 ProjectLookup = Callable[[Platform, Mapping[str, str]], str]
 
 
-def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
+def projects_in_path(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
     """Returns the projects that own the resources in a request path.
 
     Raises NotFound if a resource does not exist.
@@ -110,12 +110,12 @@ def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str,
     kinds = _KINDS if "kind" not in path else {**_KINDS, "name": parse_kind(path["kind"])}
     path_kinds = {name: kind for name, kind in kinds.items() if name in path}
     return {
-        name: platform.called(kind, path[name].replace(SLASH, "/"))
+        name: platform.called(kind, path[name].replace(ESCAPED_SLASH, "/"))
         for name, kind in path_kinds.items()
     }
 
 
-SLASH = "%2F"
+ESCAPED_SLASH = "%2F"
 """The escape for the slash in ``project/name``. It is URL-encoded again in API paths."""
 _KINDS: Mapping[str, str] = {
     "deployment": "Deployment",
@@ -142,7 +142,7 @@ SUBJECTS: Mapping[str, ProjectLookup] = {
     "other": _family_lookup("other"),
     "reference": _family_lookup("reference"),
     "run": lambda platform, path: _find_project(
-        platform, stored_run(platform, path["run"]).resource
+        platform, find_stored_run(platform, path["run"]).resource
     ),
     "schedule": _resource_lookup("Schedule", "schedule"),
     "service": _resource_lookup("FeatureService", "service"),

@@ -48,7 +48,10 @@ class ChangePermissions:
     def needs(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the (role, project) pairs required to change a resource, its own project first."""
         is_global = resource.kind == "Quota"
-        yield role_for(resource.kind), EVERYWHERE if is_global else resource_project(resource, {})
+        yield (
+            required_role_for_kind(resource.kind),
+            EVERYWHERE if is_global else resource_project(resource, {}),
+        )
         yield from self.reading(dependencies_of(resource))
         for table in tables_read(resource):
             yield from ((Role.VIEWER, project) for project in self._table_projects(table))
@@ -187,7 +190,7 @@ class ChangePermissions:
         return projects
 
 
-def role_for(kind: str) -> Role:
+def required_role_for_kind(kind: str) -> Role:
     """Returns the role required to change a resource of this kind in its own project."""
     if kind in ("Quota", "Run"):  # runs record quota usage and gate decisions
         return Role.OPERATOR

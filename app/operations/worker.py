@@ -29,7 +29,7 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import submitter_for, submitter_variables
 from tondo.app.installation.jobs.work import REQUEST, OperationStore, entry_file_path
 from tondo.app.operations.declaring import (
-    ROWS,
+    ROWS_FIELD,
     AnyOperation,
     NewFile,
     file_fields,
@@ -74,7 +74,7 @@ def _resolve_uploads(store: OperationStore, who: Identity, value: Any) -> Any:
     paths: dict[str, Any] = {}
     for name in file_fields(type(value)):
         file_ids = getattr(value, name)
-        find = store.rows if name == ROWS else store.file
+        find = store.rows if name == ROWS_FIELD else store.file
         if isinstance(file_ids, list):
             paths[name] = [str(find(who.name, id)) for id in file_ids]
         elif file_ids:

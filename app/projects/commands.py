@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
 from tondo.app.terminal.output import (
@@ -84,14 +84,14 @@ def apply(
         lines = [f"! {warning}" for warning in change.planned["warnings"]]
         reason = "there are no changes" if lines else "everything is already applied"
         show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {reason}"]))
-        show_next()
+        suggest_next_command()
         return
     if not yes:
         (say if output is Output.table else note)(format_plan(change.planned))
         confirm("Apply this?")
     result = change.apply(planned_at)
     show_one(result, output, lambda: format_plan(result) if yes else "applied")
-    show_next()
+    suggest_next_command()
 
 
 def undo(

@@ -9,7 +9,7 @@ from typing import Annotated, Any, TypeVar
 from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler, field_validator
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
@@ -124,7 +124,7 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
         replaced = catalog.replaced("FeatureView")
         visibility = Visibility(who, catalog.resources("Project"))
     return [
-        document_of(StoredResource(resource, 0, 0, 0, 0))
+        to_resource_document(StoredResource(resource, 0, 0, 0, 0))
         for resource in (*replaced, *current)
         if visibility.includes(resource)
     ]

@@ -8,10 +8,10 @@ from typing import Annotated
 
 from pydantic import Field
 
-from tondo.app.access.hints import hint_for
+from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.dependents import dependents_of
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.kinds import parse_kind
@@ -30,7 +30,7 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.operations.project_quotas import projects_under_quota
-from tondo.app.operations.reach import role_for
+from tondo.app.operations.reach import required_role_for_kind
 from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import current_state
 from tondo.app.runs.service.training_quota import with_usage
@@ -80,11 +80,11 @@ def _document_for_caller(
         quota = with_usage(platform, stored)
         usage = filter_visible(quota.status.detail["used"], who, lambda row: row["project"])
         status = replace(quota.status, detail={**quota.status.detail, "used": usage})
-        return document_of(replace(quota, status=status))
-    document = document_of(current_state(platform, stored))
+        return to_resource_document(replace(quota, status=status))
+    document = to_resource_document(current_state(platform, stored))
     for condition in document["status"]["conditions"]:
         if condition["hint"]:
-            condition["hint"] = hint_for(who, condition["hint"], stored.resource.project)
+            condition["hint"] = adapt_hint_to_role(who, condition["hint"], stored.resource.project)
     return document
 
 
@@ -94,7 +94,9 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedRe
     with platform.catalog() as catalog:
         resource = catalog.get(parse_kind(kind), name).resource
     require_role(
-        who, role_for(resource.kind), resource_project(resource, projects_by_family(platform))
+        who,
+        required_role_for_kind(resource.kind),
+        resource_project(resource, projects_by_family(platform)),
     )
     _check_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []

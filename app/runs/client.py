@@ -149,7 +149,7 @@ class RunMethods(OperationClient):
         """Returns the reason to train in this process, or "" to use a Ray job."""
         return ""
 
-    def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
+    def _warn_if_code_differs(self, model: str, project: str | Path | None) -> None:
         """Warns if training will use the applied code instead of the current directory's code."""
         from tondo.app.installation.cluster import in_ray_job
         from tondo.app.projects.service.loading.paths import model_files
@@ -183,7 +183,7 @@ class RunMethods(OperationClient):
         project: str | Path | None,
         is_local: bool | None,
     ) -> FinishedRun:
-        self._warn_of_other_code(model, project)
+        self._warn_if_code_differs(model, project)
         if is_local is None:
             is_local = bool(self._why_here(model, request, project))
         with progress(f"train {model}") as advance:

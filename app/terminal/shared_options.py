@@ -43,7 +43,7 @@ def _file_format_option(help: str, metavar: str) -> Any:
     return Annotated[str | None, typer.Option(help=help, metavar=metavar, rich_help_panel=panel)]
 
 
-reads_files = with_options(
+with_file_format_options = with_options(
     "written",
     {
         "times": _file_format_option(

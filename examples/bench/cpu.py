@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import psutil
 
-from tondo.app.cluster.service.processes import processes_of
+from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.installation.cluster import Cluster
 from tondo.examples.bench.report import Json
 
@@ -42,7 +42,7 @@ def cpu_s(group: Group) -> float:
 
 def serving_processes(cluster: Cluster) -> dict[str, Group]:
     """Returns the local serving processes, grouped into ``replicas`` and ``haproxy``."""
-    processes = processes_of(cluster)
+    processes = cluster_processes(cluster)
     proxies = [process for process in processes if process.name() == "haproxy"]
     return {
         "replicas": replica_processes(processes),

@@ -34,8 +34,8 @@ ROWS, SHIFTS = (100, 200, 1_000, 100_000), (0.0, 0.25, 0.5, 1.0)
 _BATCH_SIZE = 100
 _BINS = 10
 
-Draw = Callable[[np.random.Generator, tuple[int, int]], Floats]
-METRICS: Mapping[str, Draw] = {
+Sampler = Callable[[np.random.Generator, tuple[int, int]], Floats]
+METRICS: Mapping[str, Sampler] = {
     "normal": lambda random, shape: random.normal(size=shape),
     "rate_of_5_percent": lambda random, shape: (random.random(shape) < 0.05).astype(np.float64),
     "revenue_of_10_percent": lambda random, shape: np.where(
@@ -48,7 +48,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Runs ``size`` simulated experiments (default: 10,000)."""
     runs = resolve_size(size, RUNS, 100, "experiments")
     random = np.random.default_rng(SEED)
-    alarms = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
+    alarms = {name: false_alarm_rates(random, draw, runs) for name, draw in METRICS.items()}
     max_rates = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
     return report(
         "experiments",
@@ -63,14 +63,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 np.random.default_rng(SEED), runs
             ),
             "units_until_found": _units_to_detect(random, min(runs, 500)),
-            "drift": [drift(random, runs, *case) for case in itertools.product(SHIFTS, ROWS)],
+            "drift": [
+                measure_drift_detection(random, runs, *case)
+                for case in itertools.product(SHIFTS, ROWS)
+            ],
         },
         ratios={"false_alarms": max_rates["always_valid"] / max_rates["t_test_at_every_unit"]},
         packages=("numpy",),
     )
 
 
-def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str, float]:
+def false_alarm_rates(random: np.random.Generator, draw: Sampler, runs: int) -> dict[str, float]:
     """Returns each test's false positive rate on experiments with no effect."""
     alarms = np.zeros(3)
     for start in range(0, runs, _BATCH_SIZE):
@@ -102,7 +105,9 @@ def false_mismatch_rates(random: np.random.Generator, runs: int) -> dict[str, fl
     return dict(zip(names, (flagged / runs).round(4).tolist(), strict=True))
 
 
-def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> dict[str, Any]:
+def measure_drift_detection(
+    random: np.random.Generator, runs: int, shift: float, rows: int
+) -> dict[str, Any]:
     """Measures how often a shift of ``shift`` standard deviations is reported as drift."""
     edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
     cdf = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
@@ -134,7 +139,7 @@ def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]
 
 
 def _z_scores(
-    random: np.random.Generator, draw: Draw, runs: int, effect: float = 0.0
+    random: np.random.Generator, draw: Sampler, runs: int, effect: float = 0.0
 ) -> tuple[Floats, Floats]:
     """Returns the z-score between two arms after each pair of units, once testing starts.
 

@@ -62,8 +62,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
         rounds = [_run_round(file) for _ in range(ROUNDS)]
         text_s = {
-            "csv": _seconds(_ingest, _as_csv(file)),
-            "ndjson": _seconds(_ingest, _as_ndjson(file)),
+            "csv": _seconds(_ingest, _convert_to_csv(file)),
+            "ndjson": _seconds(_ingest, _convert_to_ndjson(file)),
         }
         memory, large = _peak_memory(file), None
         if rows > small_rows:
@@ -128,13 +128,13 @@ def _write(path: Path, parts: Iterator[pa.Table]) -> Path:
     return path
 
 
-def _as_csv(file: Path) -> Path:
+def _convert_to_csv(file: Path) -> Path:
     path = file.with_suffix(".csv")
     csv.write_csv(pq.read_table(file), path)
     return path
 
 
-def _as_ndjson(file: Path) -> Path:
+def _convert_to_ndjson(file: Path) -> Path:
     path = file.with_suffix(".ndjson")
     with path.open("wb") as lines:
         for batch in _read_batches(file):
@@ -184,8 +184,8 @@ def _read_batches(file: Path) -> Iterator[pa.Table]:
 
 def _peak_memory(file: Path) -> float:
     """Returns the median memory growth (bytes) from ingesting a file in a fresh process."""
-    return median(in_new_process(_added_memory, file) for _ in range(PROCESSES))
+    return median(in_new_process(_measure_memory_growth, file) for _ in range(PROCESSES))
 
 
-def _added_memory(file: Path) -> int:
+def _measure_memory_growth(file: Path) -> int:
     return measure(lambda: _ingest(file))[1].added_memory_bytes

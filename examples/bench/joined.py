@@ -46,9 +46,9 @@ ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user", ty
 CHANGES = Source("changes", table="lake.changes", event_time="t", bucket_by="item",
                  schema={"item": int, "t": "time", "price": float})  # fmt: skip
 PRICES = FeatureView("prices", entity=ITEM, source=CHANGES, features={"price": last(col("price"))})
-SEEN = Source("seen", table="lake.seen", event_time="t", bucket_by="user", joins=[PRICES],
+ITEM_VIEWS = Source("seen", table="lake.seen", event_time="t", bucket_by="user", joins=[PRICES],
               schema={"user": int, "item": int, "t": "time"})  # fmt: skip
-TASTE = FeatureView("taste", entity=USER, source=SEEN,
+LAST_PRICE_VIEW = FeatureView("taste", entity=USER, source=ITEM_VIEWS,
                     features={"price": last(col("prices__price"))})  # fmt: skip
 
 LIMITS = Source("limits", table="lake.limits", stream="limits", event_time="at",
@@ -108,7 +108,7 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     changes = table(events // 2, item=items)
     changes = changes.append_column("price", pa.array(random.gamma(2.0, 20.0, len(changes))))
     lake = IcebergLake(folder / "lake")
-    for source, rows in ((CHANGES, changes), (SEEN, table(events, user=users, item=items))):
+    for source, rows in ((CHANGES, changes), (ITEM_VIEWS, table(events, user=users, item=items))):
         pq.write_table(rows, folder / f"{source.name}.parquet")
         ingest(lake, source, [folder / f"{source.name}.parquet"])
     pq.write_table(table(events // 10, user=users), folder / "spine.parquet")
@@ -126,7 +126,10 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
 
 
 def _join(folder: Path) -> ResourceUsage:
-    plan, lake = resolve(Library.from_definitions([TASTE]), "taste:*"), IcebergLake(folder / "lake")
+    plan, lake = (
+        resolve(Library.from_definitions([LAST_PRICE_VIEW]), "taste:*"),
+        IcebergLake(folder / "lake"),
+    )
     spine, out = folder / "spine.parquet", folder / "tondo.parquet"
     return measure(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
 

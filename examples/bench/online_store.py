@@ -34,7 +34,7 @@ from tondo.examples.bench.synthetic_features import (
     request_rows,
 )
 from tondo.examples.bench.synthetic_payments import SEED
-from tondo.examples.bench.synthetic_replicas import replica
+from tondo.examples.bench.synthetic_replicas import run_replica
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_data
 from tondo.features.online.lmdb import LmdbStore
@@ -47,7 +47,7 @@ from tondo.serving.models.desired import DesiredState, save_state
 
 EVENTS = 20_000
 REQUESTS = 10_000
-_BATCH = 100
+_BATCH_SIZE = 100
 _TTL_US = 60_000_000
 Rows = Sequence[dict[str, Any]]
 
@@ -66,7 +66,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         cold = _measure_latencies(flights, store, rows, requests, 0)
         raw_lmdb = _time_raw_lmdb(Path(folder) / "bare", store, flights, rows, requests)
         batched = _measure_latencies(
-            card_plan, store, request_rows(card_plan, 2_000), requests // 20, 0, _BATCH
+            card_plan, store, request_rows(card_plan, 2_000), requests // 20, 0, _BATCH_SIZE
         )
         http, http_ratio = _measure_http(Path(folder), card_plan, 3.0 if size is None else 0.3)
     gc.unfreeze()
@@ -161,7 +161,7 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     client = build_client(folder)
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
     save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))
-    with replica(folder) as url:
+    with run_replica(folder) as url:
         replica_stats = closed_loops(
             client, Target(f"{url}/v1/features/{plan.name}", bodies), seconds
         )

@@ -26,7 +26,7 @@ from tondo.examples.bench.arms import nothing
 from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, closed_loops
 from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.report import Json, report, resolve_size
-from tondo.examples.bench.synthetic_replicas import replica
+from tondo.examples.bench.synthetic_replicas import run_replica
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import MINUTE
@@ -52,13 +52,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
     count = resolve_size(size, _ROWS, 1_000, "rows")
     with TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
-        dataset = _dataset(folder / "rows.parquet", count)
-        pipeline = _pipeline()
+        dataset = _generate_dataset(folder / "rows.parquet", count)
+        pipeline = _build_pipeline()
         models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _noop_model(dataset)}
         _install(folder / "home", dataset, models)
         client, rows = build_client(folder), _requests(dataset)
         bodies = [orjson.dumps({"request": row}) for row in rows]
-        with replica(folder / "home") as url:
+        with run_replica(folder / "home") as url:
             tondo_results = {
                 name: closed_loops(
                     client, Target(f"{url}/v1/models/{name}/predict", bodies), _SECONDS
@@ -97,7 +97,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _model(ends: Sequence[int]) -> CanvasModel:
+def _build_model(ends: Sequence[int]) -> CanvasModel:
     spine = Spine("bench", time="at", label="label")
     return CanvasModel("bench.asked", "asked", spine, TimeSplit(*pairwise(ends)))
 
@@ -108,14 +108,14 @@ def _noop_model(dataset: Dataset) -> FittedModel:
     return pack_code(spec, dataset, {"nothing.py": Path(nothing.__file__)}, {})
 
 
-def _plan() -> ServicePlan:
+def _build_plan() -> ServicePlan:
     """Returns a plan that passes request fields through as features."""
     fields = {**dict.fromkeys(_NUMERIC_COLUMNS, float), "place": str}
     view = RequestView("asked", request=fields, features={name: col(name) for name in fields})
     return resolve(Library.from_definitions([view, FeatureService("asked", [view])]), "asked")
 
 
-def _dataset(file: Path, rows: int) -> Dataset:
+def _generate_dataset(file: Path, rows: int) -> Dataset:
     """Generates a dataset whose label depends on a numeric and a categorical column."""
     random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
     numbers = random.normal(size=(rows, len(_NUMERIC_COLUMNS)))
@@ -130,11 +130,12 @@ def _dataset(file: Path, rows: int) -> Dataset:
     pq.write_table(pa.table(columns), file)
     boundaries = [int(minutes[-1] * fraction) for fraction in (0.0, 0.6, 0.8, 1.0)]
     return make_dataset(
-        _model(boundaries), TrainingFrame(_plan(), (file,), {"id": "bench", "snapshots": {}})
+        _build_model(boundaries),
+        TrainingFrame(_build_plan(), (file,), {"id": "bench", "snapshots": {}}),
     )
 
 
-def _pipeline() -> Any:
+def _build_pipeline() -> Any:
     from sklearn.compose import make_column_transformer
     from sklearn.linear_model import LogisticRegression
     from sklearn.pipeline import make_pipeline
@@ -154,7 +155,7 @@ def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) 
         frame, path = TrainingFrame(dataset.plan, (), {}), folder / name
         path.mkdir(parents=True)
         context = RunContext(
-            _model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
+            _build_model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
         )
         package = steps.assemble(context, dataset, fitted)
         desired_models.append(DesiredModel(name, number, str(package.path), package.digest))

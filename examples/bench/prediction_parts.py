@@ -116,7 +116,7 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+def time_handler_steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
     """Returns the microseconds per request for each step; ``handler`` is the total."""
     return asyncio.run(_time_steps(app, model, target))  # the handler requires an event loop
 

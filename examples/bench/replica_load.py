@@ -16,7 +16,7 @@ import psutil
 from tondo.examples.bench.cpu import measure_cpu
 from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturate, under_load
 from tondo.examples.bench.report import Json
-from tondo.examples.bench.synthetic_replicas import replica, write_installation
+from tondo.examples.bench.synthetic_replicas import run_replica, write_installation
 
 _OVERLOAD_FACTOR = 10
 _BATCHES = 5
@@ -38,7 +38,7 @@ class TierTargets:
 
 
 @contextmanager
-def two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
+def run_two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     """Runs a replica for each tier on one installation, with ``rows`` per batch.
 
     The tier 4 replica runs at a lower priority.
@@ -46,14 +46,14 @@ def two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     entities = write_installation(folder)
     single = [orjson.dumps({"entities": row}) for row in entities]
     batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
-    with replica(folder) as tier1_url, replica(folder, "nice", "-n", "10") as tier4_url:
+    with run_replica(folder) as tier1_url, run_replica(folder, "nice", "-n", "10") as tier4_url:
         yield TierTargets(
             Target(f"{tier1_url}/v1/models/tier-1/predict", single),
             Target(f"{tier4_url}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
         )
 
 
-def flood(client: Path, tiers: TierTargets, requests: int) -> Json:
+def measure_flood(client: Path, tiers: TierTargets, requests: int) -> Json:
     """Measures tier 1 p99 latency with and without a flood of tier 4 batches.
 
     Tier 1 receives single-row requests at half its capacity. In alternate runs, tier 4 also
@@ -96,7 +96,7 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
     load: OpenLoop | None = None
     for count in _REPLICA_COUNTS:
         with ExitStack() as stack:
-            urls = [stack.enter_context(replica(folder)) for _ in range(count)]
+            urls = [stack.enter_context(run_replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
             targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
             warm = [saturate(client, each, requests // 4, 8) for each in targets]

@@ -64,7 +64,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
     counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
     servers: Json = {}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        large, small = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
+        large, small = (
+            _create_input(Path(folder, str(count)), count) for count in (events, events // 10)
+        )
         by_workers = {count: in_new_process(_measure_on_ray, large, count) for count in counts}
         small_results = in_new_process(_measure_on_ray, small, counts[-1])
         if settings.storage.url:
@@ -107,7 +109,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _input(folder: Path, events: int) -> JoinInput:
+def _create_input(folder: Path, events: int) -> JoinInput:
     return write_input(folder, events, events // 5, keys=events // _EVENTS_PER_KEY)
 
 

@@ -21,7 +21,7 @@ import psutil
 
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.cluster.service.ports import free_port
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.replica import NoExporter
@@ -38,9 +38,9 @@ from tondo.examples.bench.load import (
     saturate,
 )
 from tondo.examples.bench.models import measure_models
-from tondo.examples.bench.prediction_parts import profile, steps
+from tondo.examples.bench.prediction_parts import profile, time_handler_steps
 from tondo.examples.bench.processes import HOST, process_tree, run_server
-from tondo.examples.bench.replica_load import flood, measure_replica_scaling, two_tiers
+from tondo.examples.bench.replica_load import measure_flood, measure_replica_scaling, run_two_tiers
 from tondo.examples.bench.report import Json, environment, in_new_process, report, resolve_size
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
 from tondo.examples.demo.stage import FAMILY
@@ -69,7 +69,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         client = build_client(folder)
-        baselines = _baselines(package, folder, platform.settings.bench.mlserver_python)
+        baselines = _configure_baselines(package, folder, platform.settings.bench.mlserver_python)
         loops, values = {"ours": closed_loops(client, tondo_target, _SECONDS)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
@@ -80,8 +80,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(sizes)
         values |= measure_formats(client, _batch_targets(package, tondo_target), groups["replicas"])
-        with two_tiers(folder / "tiers", _BATCH) as tiers:
-            values |= flood(client, tiers, p99_requests)
+        with run_two_tiers(folder / "tiers", _BATCH) as tiers:
+            values |= measure_flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
     multi_model = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
     tondo_runs = loops["ours"].values()
@@ -131,7 +131,9 @@ class _Baseline:
     target: Target
 
 
-def _baselines(package: Package, folder: Path, mlserver_python: str) -> dict[str, _Baseline]:
+def _configure_baselines(
+    package: Package, folder: Path, mlserver_python: str
+) -> dict[str, _Baseline]:
     """Configures the baseline servers. Each request supplies one row of features."""
     from tondo.training.package.runtimes.conversion import convert_to_onnx
 
@@ -140,22 +142,24 @@ def _baselines(package: Package, folder: Path, mlserver_python: str) -> dict[str
     native, onnx = package.path / FILES["xgboost"], folder / FILES["onnx"]
     convert_to_onnx(native, onnx, len(row))
     baselines = {
-        "bare": _baseline("bare", onnx, row),
-        "stock": _baseline("stock_serve", native, row),
+        "bare": _configure_baseline("bare", onnx, row),
+        "stock": _configure_baseline("stock_serve", native, row),
     }
     if mlserver_python:
-        baselines["mlserver"] = _mlserver(mlserver_python, native, row, folder / "mlserver")
+        baselines["mlserver"] = _configure_mlserver(
+            mlserver_python, native, row, folder / "mlserver"
+        )
     return baselines
 
 
-def _baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
+def _configure_baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
     port = free_port()
     command = [sys.executable, "-m", f"tondo.examples.bench.arms.{module}", str(model), str(port)]
     url = f"http://{HOST}:{port}/"
     return _Baseline(command, url, Target(f"{url}predict", [orjson.dumps({"features": row})]))
 
 
-def _mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
+def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
     """Configures MLServer to serve one model from a separate Python environment."""
     ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
     implementation = "mlserver_xgboost.XGBoostModel"
@@ -263,12 +267,12 @@ def _batch_targets(package: Package, tondo_target: Target) -> dict[str, Target]:
 
 def _time_steps(platform: Platform, target: Target) -> Json:
     """Times each step of request handling, using an in-process replica."""
-    replica = make_replica(platform, NoExporter())  # not started: it writes no log
+    replica = create_replica(platform, NoExporter())  # not started: it writes no log
     state = load_state(replica.state_file)
     if state is None:
         raise Unavailable("the replicas have no models to serve", "Run tondo status.")
     replica.slots.apply(state)
-    return steps(replica.app, replica.predictor.model(FAMILY), target)
+    return time_handler_steps(replica.app, replica.predictor.model(FAMILY), target)
 
 
 def _load_champion(platform: Platform) -> Package:

@@ -51,7 +51,7 @@ def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
 
 
 @contextmanager
-def replica(folder: Path, *prefix: str) -> Iterator[str]:
+def run_replica(folder: Path, *prefix: str) -> Iterator[str]:
     """Runs a replica in a subprocess with ``folder`` as its home, and yields its URL.
 
     ``prefix`` is an optional wrapper command, such as ``nice``.

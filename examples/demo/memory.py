@@ -10,7 +10,7 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.cluster.service.processes import processes_of
+from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.installation.cluster import read_cluster
 
 
@@ -50,7 +50,7 @@ def total_memory(cluster_file: Path) -> int:
     except OSError:
         cluster = None
     return total_memory_bytes(
-        processes if cluster is None else processes.union(processes_of(cluster))
+        processes if cluster is None else processes.union(cluster_processes(cluster))
     )
 
 

@@ -25,7 +25,7 @@ from tondo.examples.demo.stage import (
     DemoContext,
     Period,
     format_local_time,
-    micros,
+    to_micros,
     to_new_york_time,
 )
 from tondo.examples.demo.traffic import (
@@ -34,7 +34,7 @@ from tondo.examples.demo.traffic import (
     TimedResponse,
     TrafficStats,
     open_model,
-    tally,
+    summarize_responses,
 )
 from tondo.examples.flights.replay import Event, Turn, turns
 from tondo.features.durations import HOUR
@@ -106,7 +106,7 @@ def period_after(logs: Logs, days: int) -> Period:
             "all flights have already been replayed in this home",
             "Set TONDO_HOME to another folder.",
         )
-    end = micros(to_new_york_time(start_time) + timedelta(days=days))
+    end = to_micros(to_new_york_time(start_time) + timedelta(days=days))
     return Period(start_time, min(end, NEW_YEAR))
 
 
@@ -136,7 +136,7 @@ def next_period(stage: DemoContext) -> Period:
 
 def first_requests(stage: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
     """Returns a period's first ``count`` requests, with their time set to ``timestamp`` (µs)."""
-    requests = (turn.request for turn in _turns(stage, period))
+    requests = (turn.request for turn in _load_turns(stage, period))
     bodies = (request.body() for request in requests if request is not None)
     payloads: list[Body] = [
         {**body, "at": format_time(timestamp)} for body in itertools.islice(bodies, count)
@@ -151,10 +151,12 @@ def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
     clock = ReplayClock(period.start)
     with _open_logs(stage.platform, clock) as logs, open_model(stage.platform, FAMILY) as predict:
         catch_up = _create_catch_up(stage, logs)
-        return play(_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance)
+        return play(
+            _load_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance
+        )
 
 
-def _turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
+def _load_turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
     return turns(stage.sources, to_new_york_time(period.start), to_new_york_time(period.end))
 
 
@@ -180,7 +182,7 @@ def play(
             elapsed, hours = ((end - period.start) // HOUR for end in (timestamp, period.end))
             advance(f"replay: {format_local_time(timestamp)}", elapsed, hours)
     events = {name: log.end(0) - offsets[name] for name, log in logs.items()}
-    return ReplayStepResult(period, events, tally(responses))
+    return ReplayStepResult(period, events, summarize_responses(responses))
 
 
 def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:

@@ -53,7 +53,7 @@ ROLLOUT = {
 The limits are loose: it was trained on different months, so its scores may differ, and a small
 machine may respond slowly during the rollout.
 """
-_MAX_COLUMNS, _REQUESTS = 5, 100
+_MAX_COLUMNS, _REQUEST_COUNT = 5, 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ def find_drift(stage: DemoContext) -> DriftStepResult:
 
 def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> RetrainStepResult:
     """Retrains if a rule triggered, while requests continue in the background."""
-    requests = first_requests(stage, period, _REQUESTS, period.end)
+    requests = first_requests(stage, period, _REQUEST_COUNT, period.end)
     events_before = _set_rollout(stage)
     reasons = {name: decision["why"] for name, decision in drift.decisions.items()}
     rules = [

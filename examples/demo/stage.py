@@ -58,7 +58,7 @@ class DemoContext:
             return aliases_of(gallery.history(FAMILY)).get(CHAMPION)
 
 
-def micros(timestamp: datetime) -> int:
+def to_micros(timestamp: datetime) -> int:
     """Converts a timezone-aware datetime to UTC microseconds."""
     return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
@@ -74,6 +74,6 @@ def format_local_time(timestamp: int) -> str:
 
 
 NOVEMBER, DECEMBER, NEW_YEAR = (
-    micros(datetime(year, month, 1, tzinfo=_NEW_YORK))
+    to_micros(datetime(year, month, 1, tzinfo=_NEW_YORK))
     for year, month in ((2013, 11), (2013, 12), (2014, 1))
 )

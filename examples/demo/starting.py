@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 
 from tondo.app.cluster.service.down import down
-from tondo.app.cluster.service.processes import processes_of
+from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.cluster.service.starting import up
 from tondo.examples.demo.memory import total_memory_bytes
 from tondo.examples.demo.online import first_prediction
@@ -83,7 +83,7 @@ def start(stage: DemoContext) -> StartStepResult:
     was_running, started_at = stage.platform.cluster() is not None, time.monotonic()
     up(stage.platform, None, stage.advance)
     seconds, cluster = time.monotonic() - started_at, stage.cluster()
-    processes = processes_of(cluster)
+    processes = cluster_processes(cluster)
     return StartStepResult(
         was_running=was_running,
         seconds=seconds,

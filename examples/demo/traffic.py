@@ -49,7 +49,7 @@ class TrafficStats:
     problems: list[str]
 
 
-def tally(responses: Sequence[TimedResponse]) -> TrafficStats:
+def summarize_responses(responses: Sequence[TimedResponse]) -> TrafficStats:
     """Summarizes responses as counts and latency percentiles."""
     successes = [response for response in responses if not response.problem]
     p50, p95 = (
@@ -120,7 +120,7 @@ class BackgroundTraffic:
         """Stops after the current request and returns the traffic statistics."""
         self._stop.set()
         self._thread.join()
-        return tally(self._responses)
+        return summarize_responses(self._responses)
 
     def wait_for(self, version: int, seconds: float = 15.0) -> None:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""

@@ -49,7 +49,7 @@ def verify(stage: DemoContext) -> VerifyStepResult:
     """Commits streams and the prediction log to the lake, then runs ``tondo features check``."""
     stage.advance("writing streams and predictions to the lake", 0, 0)
     library = stage.platform.library()
-    landed = online_jobs.land(stage.platform, library)
+    landed = online_jobs.flush_to_lake(stage.platform, library)
     return parse_check_result(
         served_check.check(stage.platform, library, SERVICE, stage.advance), landed
     )

@@ -58,7 +58,7 @@ ZONES_WITHOUT_AIRPORT_ROW = {
 """Four Caribbean airports (7,602 flights) are missing from airports.csv. They use Atlantic time
 without daylight saving, which their arrival times confirm to the minute."""
 
-_TIME = pa.timestamp("us", tz="UTC")
+_TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 _WEATHER_VALUES = (
     "temp dewp humid wind_dir wind_speed wind_gust precip pressure visib".split()  # noqa: SIM905
 )
@@ -78,8 +78,8 @@ def tables() -> dict[str, pa.Table]:
     data = package_data()
     flights = flights_table(departed(read_flights(data)), airport_zones(data))
     return {
-        "departures": _departures(flights),
-        "landings": _landings(flights),
+        "departures": _build_departures(flights),
+        "landings": _build_landings(flights),
         "weather": weather_table(_read_csv(data / "weather.csv")),
         "flights": flights.sort_by([("departed_at", "ascending"), ("flight_id", "ascending")]),
     }
@@ -120,7 +120,7 @@ def flights_table(raw: pa.Table, zones: Mapping[str, str]) -> pa.Table:
     Actual times are computed as scheduled time plus delay, because the recorded times have no date.
     The tests verify that both agree.
     """
-    times = _times(raw, zones)
+    times = _compute_times(raw, zones)
     local = _local_minutes(raw, "sched_dep_time")
     missing = pc.is_null(raw["arr_delay"]).to_numpy()
     reported_at = times.landed + LANDING_REPORTED_AFTER
@@ -133,10 +133,10 @@ def flights_table(raw: pa.Table, zones: Mapping[str, str]) -> pa.Table:
             "origin": raw["origin"],
             "dest": raw["dest"],
             "distance": raw["distance"].cast(pa.float64()),
-            "scheduled_at": _timestamps(times.scheduled),
-            "departed_at": _timestamps(times.departed),
-            "landed_at": _timestamps(times.landed, missing),
-            "settled_at": _timestamps(
+            "scheduled_at": _to_timestamps(times.scheduled),
+            "departed_at": _to_timestamps(times.departed),
+            "landed_at": _to_timestamps(times.landed, missing),
+            "settled_at": _to_timestamps(
                 np.where(missing, times.departed + GIVEN_UP_AFTER, reported_at)
             ),
             "scheduled_minutes": pa.array((times.due - times.scheduled) / MINUTE),
@@ -156,7 +156,7 @@ def weather_table(raw: pa.Table) -> pa.Table:
     Only the UTC column ``time_hour`` is used for timestamps. The local time columns are ambiguous
     in three rows, because daylight saving time ended on November 3, 2013.
     """
-    observed_at = raw["time_hour"].cast(_TIME).combine_chunks()
+    observed_at = raw["time_hour"].cast(_TIMESTAMP_TYPE).combine_chunks()
     hour_labels = np.datetime_as_string(
         observed_at.cast(pa.int64()).to_numpy().astype("M8[us]"), unit="h"
     )
@@ -167,7 +167,7 @@ def weather_table(raw: pa.Table) -> pa.Table:
             "origin": raw["origin"],
             **{name: raw[name].cast(pa.float64()) for name in _WEATHER_VALUES},
             "observed_at": observed_at,
-            "published_at": _timestamps(observed_micros + WEATHER_PUBLISHED_AFTER),
+            "published_at": _to_timestamps(observed_micros + WEATHER_PUBLISHED_AFTER),
         }
     )
     _check_unique(table["report_id"], "weather reports")
@@ -189,7 +189,7 @@ def utc_from_local(local: Ints, zones: npt.NDArray[np.object_]) -> Ints:
 
 
 @dataclass(frozen=True, slots=True)
-class _Times:
+class _FlightTimes:
     """Flight timestamps in UTC µs. ``landed`` is undefined if the arrival delay is null."""
 
     scheduled: Ints
@@ -198,14 +198,16 @@ class _Times:
     landed: Ints
 
 
-def _times(raw: pa.Table, zones: Mapping[str, str]) -> _Times:
-    scheduled = utc_from_local(_local_minutes(raw, "sched_dep_time"), _zones(raw["origin"], zones))
-    scheduled_arrival = _scheduled_arrival(raw, scheduled, _zones(raw["dest"], zones))
-    return _Times(
+def _compute_times(raw: pa.Table, zones: Mapping[str, str]) -> _FlightTimes:
+    scheduled = utc_from_local(
+        _local_minutes(raw, "sched_dep_time"), _look_up_zones(raw["origin"], zones)
+    )
+    scheduled_arrival = _scheduled_arrival(raw, scheduled, _look_up_zones(raw["dest"], zones))
+    return _FlightTimes(
         scheduled=scheduled,
-        departed=scheduled + _minutes(raw["dep_delay"]) * MINUTE,
+        departed=scheduled + _to_minutes(raw["dep_delay"]) * MINUTE,
         due=scheduled_arrival,
-        landed=scheduled_arrival + _minutes(raw["arr_delay"]) * MINUTE,
+        landed=scheduled_arrival + _to_minutes(raw["arr_delay"]) * MINUTE,
     )
 
 
@@ -228,7 +230,7 @@ def _offset_minutes(zone: ZoneInfo, hour: int) -> int:
     return first_offset // timedelta(minutes=1)
 
 
-def _zones(airports: pa.ChunkedArray, zones: Mapping[str, str]) -> npt.NDArray[np.object_]:
+def _look_up_zones(airports: pa.ChunkedArray, zones: Mapping[str, str]) -> npt.NDArray[np.object_]:
     codes = airports.combine_chunks().dictionary_encode()
     unknown = sorted(set(codes.dictionary.to_pylist()) - set(zones))
     if unknown:
@@ -242,9 +244,9 @@ def _zones(airports: pa.ChunkedArray, zones: Mapping[str, str]) -> npt.NDArray[n
 
 def _local_minutes(raw: pa.Table, clock: str) -> Ints:
     """Combines each row's date and hhmm time into local minutes since 1970-01-01T00:00."""
-    months = (_ints(raw["year"]) - 1970) * 12 + _ints(raw["month"]) - 1
-    days = months.astype("M8[M]").astype("M8[D]").astype(np.int64) + _ints(raw["day"]) - 1
-    hhmm = _ints(raw[clock])
+    months = (_to_ints(raw["year"]) - 1970) * 12 + _to_ints(raw["month"]) - 1
+    days = months.astype("M8[M]").astype("M8[D]").astype(np.int64) + _to_ints(raw["day"]) - 1
+    hhmm = _to_ints(raw[clock])
     return np.asarray(days * DAY_MINUTES + hhmm // 100 * 60 + hhmm % 100)
 
 
@@ -255,19 +257,19 @@ def _flight_ids(raw: pa.Table, scheduled: Ints) -> pa.ChunkedArray:
     )
 
 
-def _departures(flights: pa.Table) -> pa.Table:
+def _build_departures(flights: pa.Table) -> pa.Table:
     names = ["flight_id", "carrier", "tailnum", "origin", "dest", "dep_delay", "departed_at"]
     return _add_reported_at(flights.select(names), "departed_at", DEPARTURE_REPORTED_AFTER)
 
 
-def _landings(flights: pa.Table) -> pa.Table:
+def _build_landings(flights: pa.Table) -> pa.Table:
     names = ["flight_id", "carrier", "tailnum", "origin", "dest", "arr_delay", "landed_at"]
     landed = flights.filter(pc.is_valid(flights["landed_at"])).select(names)
     return _add_reported_at(landed, "landed_at", LANDING_REPORTED_AFTER)
 
 
 def _add_reported_at(events: pa.Table, time: str, delay: int) -> pa.Table:
-    reported_at = _timestamps(_ints(events[time].cast(pa.int64())) + delay)
+    reported_at = _to_timestamps(_to_ints(events[time].cast(pa.int64())) + delay)
     sorted_events = [("reported_at", "ascending"), ("flight_id", "ascending")]
     return events.append_column("reported_at", reported_at).sort_by(sorted_events)
 
@@ -280,17 +282,17 @@ def _check_unique(ids: pa.ChunkedArray, kind: str) -> None:
         )
 
 
-def _timestamps(micros: Ints, missing: npt.NDArray[np.bool_] | None = None) -> pa.Array:
-    return pa.array(micros, mask=missing).cast(_TIME)
+def _to_timestamps(micros: Ints, missing: npt.NDArray[np.bool_] | None = None) -> pa.Array:
+    return pa.array(micros, mask=missing).cast(_TIMESTAMP_TYPE)
 
 
-def _ints(column: pa.ChunkedArray) -> Ints:
+def _to_ints(column: pa.ChunkedArray) -> Ints:
     return np.asarray(column.to_numpy(), dtype=np.int64)
 
 
-def _minutes(column: pa.ChunkedArray) -> Ints:
+def _to_minutes(column: pa.ChunkedArray) -> Ints:
     """Converts a column to integer minutes. Nulls become 0 and are masked later."""
-    return _ints(pc.fill_null(column, 0))
+    return _to_ints(pc.fill_null(column, 0))
 
 
 def _read_csv(path: Path) -> pa.Table:

@@ -66,7 +66,7 @@ def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
     Raises BadInput if either bound has no time zone.
     """
     pending_events: list[Event] = []
-    for item in _merge_by_time(folder, _micros(first), _micros(end)):
+    for item in _merge_by_time(folder, _to_micros(first), _to_micros(end)):
         if isinstance(item, Event):
             pending_events.append(item)
         else:
@@ -77,16 +77,16 @@ def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
 
 def _merge_by_time(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
     # For equal times, heapq.merge takes the first iterable, so requests come before events.
-    events = [_events(folder, stream, start, end) for stream in STREAMS]
-    return heapq.merge(_requests(folder, start, end), *events, key=_timestamp)
+    events = [_read_events(folder, stream, start, end) for stream in STREAMS]
+    return heapq.merge(_read_requests(folder, start, end), *events, key=_timestamp)
 
 
 def _timestamp(item: Event | Request) -> int:
     return item.at
 
 
-def _requests(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
-    for row in _rows(folder / "flights.parquet", "departed_at", start, end):
+def _read_requests(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
+    for row in _read_rows(folder / "flights.parquet", "departed_at", start, end):
         yield Request(
             at=row["departed_at"],
             flight_id=row["flight_id"],
@@ -96,13 +96,13 @@ def _requests(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
         )
 
 
-def _events(folder: Path, stream: str, start: int, end: int) -> Iterator[Event | Request]:
+def _read_events(folder: Path, stream: str, start: int, end: int) -> Iterator[Event | Request]:
     known_at = STREAMS[stream]
-    for row in _rows(folder / f"{stream}.parquet", known_at, start, end):
+    for row in _read_rows(folder / f"{stream}.parquet", known_at, start, end):
         yield Event(row[known_at], stream, row)
 
 
-def _rows(path: Path, time: str, start: int, end: int) -> list[dict[str, Any]]:
+def _read_rows(path: Path, time: str, start: int, end: int) -> list[dict[str, Any]]:
     """Reads the rows in [start, end) from a file sorted by ``time``. Timestamps are UTC µs."""
     table = _times_as_integers(pq.read_table(path))
     mask = pc.and_(pc.greater_equal(table[time], start), pc.less(table[time], end))
@@ -117,7 +117,7 @@ def _times_as_integers(table: pa.Table) -> pa.Table:
     return table.cast(pa.schema(fields))
 
 
-def _micros(timestamp: datetime) -> int:
+def _to_micros(timestamp: datetime) -> int:
     if timestamp.tzinfo is None:
         raise BadInput(
             f"timestamp {timestamp.isoformat()} has no time zone",

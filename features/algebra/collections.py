@@ -14,13 +14,13 @@ from tondo.features.algebra.kinds import Algebra, Order, Partial, is_nan
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import MAX_DISTINCT, MAX_GROUPS, MAX_HISTOGRAM
 
-OVER = "over"
+OVERFLOW = "over"
 _BUCKETS_PER_OCTAVE = 64
 """Buckets per power of two; the middle of a bucket is within 1/128 of each of its values."""
 _ZERO_BUCKET = 0
-_OFFSET = 1_100 * _BUCKETS_PER_OCTAVE
+_BUCKET_BIAS = 1_100 * _BUCKETS_PER_OCTAVE
 """The bias that keeps the bucket indexes of positive values above zero."""
-_INFINITY_BUCKET = _OFFSET + 1_100 * _BUCKETS_PER_OCTAVE
+_INFINITY_BUCKET = _BUCKET_BIAS + 1_100 * _BUCKETS_PER_OCTAVE
 _NAN_BUCKET = -_INFINITY_BUCKET - 1
 
 
@@ -41,16 +41,16 @@ class BoundedMap(Algebra):
 
     def _with_entry(self, partial: Partial, entry: Any, value: Any, order: Order) -> Partial:
         """Returns a copy with ``value`` added to ``entry``. A None value only creates the entry."""
-        if partial == OVER:
-            return OVER
+        if partial == OVERFLOW:
+            return OVERFLOW
         existing = partial.get(entry)
         inner = self._inner.empty() if existing is None else existing
         inner = inner if value is None else self._inner.add(inner, value, order)
         return self._checked({**partial, entry: inner})
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        if OVER in (a, b):
-            return OVER
+        if OVERFLOW in (a, b):
+            return OVERFLOW
         merged = dict(a)
         for entry, inner in b.items():
             existing = merged.get(entry)
@@ -59,13 +59,13 @@ class BoundedMap(Algebra):
 
     def entries(self, partial: Partial) -> dict[Any, Any]:
         """Returns the sorted entries. Raises ValueStateError if the size limit was exceeded."""
-        if partial == OVER:
+        if partial == OVERFLOW:
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
         return {entry: partial[entry] for entry in sorted(partial, key=entry_key)}
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
-        if partial == OVER:
+        if partial == OVERFLOW:
             out.whole(-1)
             return
         entries = self.entries(partial)
@@ -77,11 +77,11 @@ class BoundedMap(Algebra):
     def read(self, data: BinaryReader) -> Partial:
         size = data.whole()
         if size < 0:
-            return OVER
+            return OVERFLOW
         return {data.value(): self._inner.read(data) for _ in range(size)}
 
     def _checked(self, entries: dict[Any, Any]) -> Partial:
-        return OVER if len(entries) > self._bound else entries
+        return OVERFLOW if len(entries) > self._bound else entries
 
 
 class Distinct(BoundedMap):
@@ -196,7 +196,9 @@ def bucket_of(value: float) -> int:
         return _INFINITY_BUCKET if value > 0 else -_INFINITY_BUCKET
     fraction, exponent = math.frexp(abs(value))
     bucket = (
-        _OFFSET + exponent * _BUCKETS_PER_OCTAVE + int((fraction - 0.5) * 2 * _BUCKETS_PER_OCTAVE)
+        _BUCKET_BIAS
+        + exponent * _BUCKETS_PER_OCTAVE
+        + int((fraction - 0.5) * 2 * _BUCKETS_PER_OCTAVE)
     )
     return bucket if value > 0 else -bucket
 
@@ -209,7 +211,7 @@ def bucket_midpoint(bucket: int) -> float:
         return 0.0
     if abs(bucket) == _INFINITY_BUCKET:
         return math.copysign(math.inf, bucket)
-    exponent, sub_bucket = divmod(abs(bucket) - _OFFSET, _BUCKETS_PER_OCTAVE)
+    exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, _BUCKETS_PER_OCTAVE)
     middle = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
     return math.copysign(_ldexp_or_inf(middle, exponent), bucket)
 

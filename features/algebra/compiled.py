@@ -180,9 +180,9 @@ def _base_algebra(spec: Aggregation, dtype: DType) -> Algebra:
     if kind in ("variance", "stddev"):
         return kinds.Variance(kind)
     if kind in ("min", "max"):
-        return kinds.Extreme(kind)
+        return kinds.MinMax(kind)
     if kind in ("first", "last"):
-        return kinds.Ends(kind, spec.k, unpacker(dtype) if is_list(dtype) else None)
+        return kinds.FirstLast(kind, spec.k, unpacker(dtype) if is_list(dtype) else None)
     if kind == "top_k":
         return kinds.TopK(spec.k or 1)
     if kind in ("distinct", "histogram"):

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.lists import sortable
 from tondo.features.algebra.view import composite_ids, id_codes, typed_columns
-from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.views import FeatureView
 
 
@@ -22,7 +22,7 @@ def fact_id(view: FeatureView) -> tuple[str, ...]:
     if not view.source.has_facts or is_multi_row:
         return ()
     sequence = () if view.source.sequence is None else (view.source.sequence,)
-    return tuple(dict.fromkeys((*view.entity.keys, HELD_SINCE, *sequence)))
+    return tuple(dict.fromkeys((*view.entity.keys, VALID_FROM_COLUMN, *sequence)))
 
 
 def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:

@@ -23,10 +23,10 @@ from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.kinds import (
     Algebra,
     Count,
-    Ends,
-    Extreme,
+    FirstLast,
     FloatSum,
     IntSum,
+    MinMax,
 )
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
@@ -48,7 +48,7 @@ _LONG = 191
 _FLOAT, _NONE = ord("f"), ord("n")
 _float_at = struct.Struct("<d").unpack_from
 _EVENT = struct.Struct("<xq8x2sd")
-"""The layout of one ``Ends`` event: timestamp, sequence and value type tags, and a float."""
+"""The layout of one ``FirstLast`` event: timestamp, sequence and value type tags, and a float."""
 _event_at = _EVENT.unpack_from
 _PLAIN_TAGS = b"nf"
 _from_bytes = int.from_bytes
@@ -64,9 +64,9 @@ def finisher_for(slot: CompiledAggregation) -> Finisher:
         return _int_mean if kind == "mean" else _int_sum
     if isinstance(algebra, FloatSum):
         return _float_sum_finisher(algebra, is_mean=kind == "mean")
-    if isinstance(algebra, Extreme):
+    if isinstance(algebra, MinMax):
         return _min_max_finisher(algebra, is_greatest=kind == "max")
-    if isinstance(algebra, Ends) and slot.spec.k is None:
+    if isinstance(algebra, FirstLast) and slot.spec.k is None:
         return _first_last_finisher(algebra, is_last=kind == "last")
     return _generic_finisher(algebra)
 
@@ -168,7 +168,7 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
     return finish
 
 
-def _min_max_finisher(algebra: Extreme, *, is_greatest: bool) -> Finisher:
+def _min_max_finisher(algebra: MinMax, *, is_greatest: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
@@ -194,7 +194,7 @@ def _min_max_finisher(algebra: Extreme, *, is_greatest: bool) -> Finisher:
     return finish
 
 
-def _first_last_finisher(algebra: Ends, *, is_last: bool) -> Finisher:
+def _first_last_finisher(algebra: FirstLast, *, is_last: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:

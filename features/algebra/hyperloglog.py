@@ -58,7 +58,7 @@ class HyperLogLog(Algebra):
         if not partial:
             return 0
         counts = np.bincount(_unpack(partial), minlength=RANKS)
-        return int(estimates(counts[np.newaxis, :])[0])
+        return int(estimate_cardinalities(counts[np.newaxis, :])[0])
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.raw(partial)
@@ -76,7 +76,7 @@ def register_and_rank(value: Any) -> tuple[int, int]:
     return digest >> _RANK_BITS, _RANK_BITS - rank_bits.bit_length() + 1
 
 
-def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
+def estimate_cardinalities(counts: NDArray[np.int64]) -> NDArray[np.int64]:
     """Estimates one distinct count per row of ``counts``.
 
     Each row is a histogram of a sketch's register ranks, from 0 to 53.

@@ -187,7 +187,7 @@ class Variance(Algebra):
         return count, ScaledInt(*sums[:2]), ScaledInt(*sums[2:]), read_non_finite(data, special)
 
 
-class Extreme(Algebra):
+class MinMax(Algebra):
     """The minimum or maximum, with NaN propagated. Partials are tuples of zero or one value."""
 
     def __init__(self, kind: str) -> None:
@@ -217,7 +217,7 @@ class Extreme(Algebra):
         return () if value is None else (value,)
 
 
-class Ends(Algebra):
+class FirstLast(Algebra):
     """The first or last ``k`` values in event order, including duplicates.
 
     ``unpack`` decodes values that are stored in packed form, such as lists.

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from tondo.features.values.dtypes import DType
 
-_SIGN, _REST = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
+_SIGN, _MAGNITUDE_MASK = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
 _NULL, _NAN = 0, 1
 """The encodings of null and NaN, which sort before every other float."""
 _NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
@@ -81,7 +81,9 @@ def _pack_floats(items: pa.Array) -> npt.NDArray[Any]:
 def _unpack_floats(data: bytes) -> list[Any]:
     encodings = np.frombuffer(data, ">u8").astype(np.uint64)
     values: list[Any] = (
-        np.where(encodings & _SIGN, encodings & _REST, ~encodings).view(np.float64).tolist()
+        np.where(encodings & _SIGN, encodings & _MAGNITUDE_MASK, ~encodings)
+        .view(np.float64)
+        .tolist()
     )
     for index in np.flatnonzero(encodings == _NULL).tolist():
         values[index] = None

@@ -331,7 +331,7 @@ def _pack_group(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) ->
     if group.hop is None:
         return _pack_unwindowed(group, tiles)
     hops = hops_of(group, tiles)
-    return pack_hops(hops, suffixes(group, tiles, hops))
+    return pack_hops(hops, pack_suffix_aggregates(group, tiles, hops))
 
 
 def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) -> bytes:
@@ -418,7 +418,7 @@ def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     """Encodes all of a group's hops except the latest."""
     hops = hops_of(group, tiles)
     earlier = hops[:-1]
-    packed = pack_hops(hops, suffixes(group, tiles, earlier))
+    packed = pack_hops(hops, pack_suffix_aggregates(group, tiles, earlier))
     dumped = [
         _dump_tiles(algebra, tiles[index], earlier)
         for index, algebra in zip(group.members, group.algebras, strict=True)
@@ -431,7 +431,9 @@ def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
     return sorted({hop for index in group.members for hop in tiles[index]})
 
 
-def suffixes(group: AggregationGroup, tiles: Tiles, hops: Sequence[int]) -> list[bytes]:
+def pack_suffix_aggregates(
+    group: AggregationGroup, tiles: Tiles, hops: Sequence[int]
+) -> list[bytes]:
     """Returns packed suffix aggregates: each hop's partials merged with all later hops."""
     if not hops:
         return []

@@ -113,14 +113,14 @@ def valid_events(events: pa.Table, source: Source) -> pa.Table:
 def on_time_events(events: pa.Table, source: Source) -> pa.Table:
     """Drops malformed and late events."""
     if any(events.column(name).null_count for name in (source.event_time, source.available_at)):
-        events = events.filter(well_formed(events, source))
+        events = events.filter(well_formed_mask(events, source))
     if source.lateness is not None:
-        too_late = late(events, source)
+        too_late = late_event_mask(events, source)
         events = events.filter(pa.array(~too_late)) if too_late.any() else events
     return events
 
 
-def well_formed(events: pa.Table, source: Source) -> pa.ChunkedArray:
+def well_formed_mask(events: pa.Table, source: Source) -> pa.ChunkedArray:
     """Returns a mask of the events whose event time and available time are both non-null."""
     return pc.and_(
         pc.is_valid(events.column(source.event_time)),
@@ -128,7 +128,7 @@ def well_formed(events: pa.Table, source: Source) -> pa.ChunkedArray:
     )
 
 
-def late(events: pa.Table, source: Source) -> Mask:
+def late_event_mask(events: pa.Table, source: Source) -> Mask:
     """Returns a mask of the events that exceed the source's allowed lateness."""
     if source.lateness is None:
         return np.zeros(events.num_rows, dtype=bool)

@@ -6,7 +6,7 @@ import numpy as np
 
 from tondo.features.batch.queries import Intervals, Ints
 
-NOTHING = np.iinfo(np.int64).min
+NO_VALUE = np.iinfo(np.int64).min
 """Sentinel result for a query that no interval covers."""
 
 
@@ -44,13 +44,13 @@ def latest(intervals: Intervals) -> Ints:
     return newest
 
 
-def greatest(intervals: Intervals, keys: Ints) -> Ints:
-    """Returns the largest key that covers each query, or ``NOTHING`` if none does.
+def max_keys(intervals: Intervals, keys: Ints) -> Ints:
+    """Returns the largest key that covers each query, or ``NO_VALUE`` if none does.
 
     Every interval is the union of two runs whose length is a power of two. The keys of a run are
     passed on to its halves, from the longest runs down to single queries.
     """
-    greatest = np.full(intervals.size, NOTHING, dtype=np.int64)
+    greatest = np.full(intervals.size, NO_VALUE, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)
     for level in range(int(levels.max()) if len(levels) else -1, -1, -1):
         at_level = np.flatnonzero(levels == level)
@@ -63,11 +63,11 @@ def greatest(intervals: Intervals, keys: Ints) -> Ints:
     return greatest
 
 
-def best(intervals: Intervals, ranks: Ints, k: int) -> Ints:
+def top_ranks(intervals: Intervals, ranks: Ints, k: int) -> Ints:
     """Returns the ``k`` largest ranks that cover each query, with shape (queries, k).
 
     Ranks must be distinct and non-negative. Rows are padded with −1. Uses the same algorithm as
-    ``greatest``.
+    ``max_keys``.
     """
     best = np.full((intervals.size, k), -1, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)

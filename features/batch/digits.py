@@ -60,7 +60,7 @@ class ScaledIntegers:
 
 def scale_floats(values: Floats) -> ScaledIntegers:
     """Converts finite floats to integer multiples of a common power of two."""
-    by_block = (_scale(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE))
+    by_block = (_exponent_range(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE))
     scales = [scale for scale in by_block if scale is not None]
     if not scales:
         return ScaledIntegers((np.zeros(len(values), dtype=np.int64),), None, 0)
@@ -111,7 +111,7 @@ class _ExponentRange(NamedTuple):
     top: int
 
 
-def _scale(values: Floats) -> _ExponentRange | None:
+def _exponent_range(values: Floats) -> _ExponentRange | None:
     mantissas, exponents = _split(values)
     is_nonzero = mantissas != 0
     mantissas, exponents = mantissas[is_nonzero], exponents[is_nonzero]

@@ -11,7 +11,12 @@ import pyarrow as pa
 
 from tondo.features.algebra.collections import value_text
 from tondo.features.algebra.compiled import to_plain_list
-from tondo.features.algebra.hyperloglog import RANKS, REGISTERS, estimates, register_and_rank
+from tondo.features.algebra.hyperloglog import (
+    RANKS,
+    REGISTERS,
+    estimate_cardinalities,
+    register_and_rank,
+)
 from tondo.features.batch import covering
 from tondo.features.batch.order import argsort_by_pair
 from tondo.features.batch.queries import Intervals, Ints
@@ -89,7 +94,7 @@ def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
         previous_counts = register_counts[-1].copy()
         register_counts[:, 0] = REGISTERS
         register_counts[:, :-1] -= register_counts[:, 1:]
-        counts[start:end] = estimates(register_counts)
+        counts[start:end] = estimate_cardinalities(register_counts)
     return counts
 
 

@@ -32,9 +32,9 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
     keys = numbers_or_ranks(values, dictionary)
     is_covered = covering.count(intervals) > 0
     if kind == "min":
-        best = ~covering.greatest(intervals, ~keys)
+        best = ~covering.max_keys(intervals, ~keys)
     else:
-        best = covering.greatest(intervals, keys)
+        best = covering.max_keys(intervals, keys)
     return AggregateResult(_decode_keys(best, is_covered, dictionary, values.type))
 
 
@@ -79,8 +79,8 @@ def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
         return np.where((indices >= low) & (indices < high), indices, -1)
     ranks = np.arange(len(intervals.first))
     if kind == "last":
-        return covering.best(intervals, ranks, k)
-    events = covering.best(intervals, ranks[::-1].copy(), k)
+        return covering.top_ranks(intervals, ranks, k)
+    events = covering.top_ranks(intervals, ranks[::-1].copy(), k)
     return np.where(events < 0, -1, len(ranks) - 1 - events)
 
 
@@ -89,7 +89,7 @@ def top(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
     by_rank = np.argsort(value_ranks(values), kind="stable")
     ranks = np.empty(len(by_rank), dtype=np.int64)
     ranks[by_rank] = np.arange(len(by_rank))
-    best = covering.best(intervals, ranks, k)
+    best = covering.top_ranks(intervals, ranks, k)
     if not len(by_rank):
         return AggregateResult(as_lists(best, values))
     return AggregateResult(as_lists(np.where(best < 0, -1, by_rank[best]), values))
@@ -103,7 +103,7 @@ def value_ranks(values: pa.Array) -> Ints:
     if pa.types.is_floating(values.type):
         numbers = values.fill_null(0.0).to_numpy(zero_copy_only=False)
         keys = _flip_negative_bits(numbers.view(np.int64))
-        return np.where(np.isnan(numbers), covering.NOTHING, keys)
+        return np.where(np.isnan(numbers), covering.NO_VALUE, keys)
     return numbers_or_ranks(sortable(values))
 
 

@@ -23,7 +23,15 @@ from tondo.features.algebra.compiled import (
     to_plain_list,
 )
 from tondo.features.algebra.exact import ALL_FINITE, NonFiniteCounts, ScaledInt, normalize
-from tondo.features.algebra.kinds import Count, Ends, Extreme, FloatSum, IntSum, Partial, Variance
+from tondo.features.algebra.kinds import (
+    Count,
+    FirstLast,
+    FloatSum,
+    IntSum,
+    MinMax,
+    Partial,
+    Variance,
+)
 from tondo.features.algebra.state import EntityState, add_to_tiles
 from tondo.features.algebra.view import (
     EventRow,
@@ -202,8 +210,8 @@ VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
     IntSum: _int_sums,
     FloatSum: _float_sums,
     Variance: _variances,
-    Extreme: _extremes,
-    Ends: _first_last_partials,
+    MinMax: _extremes,
+    FirstLast: _first_last_partials,
 }
 """The vectorized implementation for each algebra class."""
 

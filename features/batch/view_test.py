@@ -13,10 +13,10 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.definitions.facts import ALWAYS, ARRIVED, HELD_SINCE
+from tondo.features.definitions.facts import ALWAYS, ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import APPENDED, Source
-from tondo.features.durations import SECOND, from_timedelta, plain
+from tondo.features.durations import SECOND, from_timedelta, to_plain_number
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.frames.frame import is_table, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
@@ -171,7 +171,7 @@ def _dtype_of_value(value: Any) -> DType:
         return f"list<{items.pop() if len(items) == 1 else 'float'}>"
     if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
         return "time" if isinstance(value, datetime) else "float"
-    return dtype_of(type(plain(value)))
+    return dtype_of(type(to_plain_number(value)))
 
 
 def events_table(
@@ -197,7 +197,7 @@ def events_table(
                 )
     arrays = {}
     for name, dtype in types.items():
-        if name in (HELD_SINCE, ARRIVED):  # each row replaces those before it
+        if name in (VALID_FROM_COLUMN, ARRIVAL_COLUMN):  # each row replaces those before it
             arrays[name] = pa.array(range(ALWAYS, ALWAYS + len(rows)), to_arrow(dtype))
             continue
         field = time_column if name == APPENDED else name

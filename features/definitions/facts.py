@@ -9,7 +9,7 @@ import pyarrow as pa
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 
-HELD_SINCE, ARRIVED = "__held_since", "__arrived_at"
+VALID_FROM_COLUMN, ARRIVAL_COLUMN = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
 ALWAYS = -8_520_336_000_000_000
 """The valid-from time of the first load (µs): the year 1700, as some tools reject earlier times."""
@@ -18,7 +18,7 @@ _FACT_AGGREGATIONS = ("first", "last")
 
 def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
     """Returns the rows with their valid-from and arrival columns set. Both times are in µs."""
-    for name, time in ((HELD_SINCE, since), (ARRIVED, now + 1)):
+    for name, time in ((VALID_FROM_COLUMN, since), (ARRIVAL_COLUMN, now + 1)):
         column = pa.repeat(pa.scalar(time, pa.timestamp("us", tz="UTC")), rows.num_rows)
         rows = rows.set_column(rows.column_names.index(name), name, column)
     return rows

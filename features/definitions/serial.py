@@ -122,7 +122,7 @@ class _StoredForm:
     maps: Collection[str] = ()
 
 
-def _form(name: str, kind: type, *maps: str) -> _StoredForm:
+def _build_stored_form(name: str, kind: type, *maps: str) -> _StoredForm:
     """Returns the format for a class whose fields are stored under their attribute names."""
     return _StoredForm(
         name, kind, {part.name: part.name for part in fields(kind) if part.init}, maps
@@ -146,31 +146,31 @@ def _decode_view_plan(
 
 _METADATA_FIELDS = {name: name for name in ("name", "description", "owner", "tags")}
 _FORMS: dict[type, _StoredForm] = {
-    Aggregation: _form("aggregation", Aggregation),
-    Call: _form("call", Call),
-    Col: _form("col", Col),
+    Aggregation: _build_stored_form("aggregation", Aggregation),
+    Call: _build_stored_form("call", Call),
+    Col: _build_stored_form("col", Col),
     Entity: _StoredForm("entity", Entity, {**_METADATA_FIELDS, "key": "keys", "type": "types"}),
-    FeatureService: _form("service", FeatureService, "defaults"),
-    FeatureView: _form("view", FeatureView, "features"),
-    Expect: _form("expect", Expect, "rows"),
-    DurationLit: _form("lit", DurationLit),
-    Lit: _form("lit", Lit),
-    OutputFeature: _form("output", OutputFeature),
-    QueryTime: _form("query_time", QueryTime),
-    Ref: _form("ref", Ref),
-    RequestPlan: _form("request_plan", RequestPlan, "schema"),
-    RequestView: _form("request_view", RequestView, "request", "features"),
+    FeatureService: _build_stored_form("service", FeatureService, "defaults"),
+    FeatureView: _build_stored_form("view", FeatureView, "features"),
+    Expect: _build_stored_form("expect", Expect, "rows"),
+    DurationLit: _build_stored_form("lit", DurationLit),
+    Lit: _build_stored_form("lit", Lit),
+    OutputFeature: _build_stored_form("output", OutputFeature),
+    QueryTime: _build_stored_form("query_time", QueryTime),
+    Ref: _build_stored_form("ref", Ref),
+    RequestPlan: _build_stored_form("request_plan", RequestPlan, "schema"),
+    RequestView: _build_stored_form("request_view", RequestView, "request", "features"),
     ServicePlan: _StoredForm(
-        "plan", _decode_plan, _form("", ServicePlan).fields, ("defaults", "unread")
+        "plan", _decode_plan, _build_stored_form("", ServicePlan).fields, ("defaults", "unread")
     ),
-    Source: _form("source", Source, "schema", "units", "read_as"),
+    Source: _build_stored_form("source", Source, "schema", "units", "read_as"),
     ViewPlan: _StoredForm(
         "view_plan",
         _decode_view_plan,
         {"role": "role", "view": "view", "keys": "key_columns", "features": "features"},
     ),
-    ViewRole: _form("role", ViewRole, "key"),
-    **{kind: _form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
+    ViewRole: _build_stored_form("role", ViewRole, "key"),
+    **{kind: _build_stored_form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
 _FORMS_BY_NAME = {form.name: form for form in _FORMS.values()}
 _FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS[DurationLit].fields)

@@ -10,12 +10,12 @@ import pyarrow as pa
 
 from tondo.features.definitions.creations import record
 from tondo.features.definitions.expecting import Expect
-from tondo.features.definitions.facts import ARRIVED, HELD_SINCE
+from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.outside.places import Outside
-from tondo.features.reading.format import BY_COLUMN, SERIAL, Format
+from tondo.features.reading.format import PER_COLUMN_OPTIONS, SERIAL, Format
 from tondo.features.stream.topics.place import SCHEME, parse_topic_url
 from tondo.features.values.checks import (
     as_name_tuple,
@@ -41,7 +41,7 @@ DEAD_LETTERS = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
 APPENDED = "__appended_at"
 """The log append timestamp column, which is a streamed source's default ``available_at``."""
-_SYSTEM_COLUMNS = frozenset({APPENDED, HELD_SINCE, ARRIVED})
+_SYSTEM_COLUMNS = frozenset({APPENDED, VALID_FROM_COLUMN, ARRIVAL_COLUMN})
 """Columns that Tondo adds, which input rows do not contain."""
 _EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
 
@@ -190,7 +190,7 @@ class Source(ByValue):
                 f"source {self.name!r}: invalid partition count {self.partitions!r}",
                 "Set partitions= to a positive integer.",
             )
-        if self.event_time in ("", HELD_SINCE):
+        if self.event_time in ("", VALID_FROM_COLUMN):
             self._set_facts()
         available_at = self.event_time if self.stream is None else APPENDED
         set_fields(self, available_at=self.available_at or available_at)
@@ -211,15 +211,18 @@ class Source(ByValue):
             format = self.format
         except BadInput as error:
             raise DefinitionError(f"{context}: {error.what}", error.hint) from None
-        set_fields(self, **{name: getattr(format, name) for name in BY_COLUMN})
+        set_fields(self, **{name: getattr(format, name) for name in PER_COLUMN_OPTIONS})
         for name, value in format.given().items():
-            is_for_files = name in (*BY_COLUMN, "sheet") or (name, value) == ("dates", SERIAL)
+            is_for_files = name in (*PER_COLUMN_OPTIONS, "sheet") or (name, value) == (
+                "dates",
+                SERIAL,
+            )
             if is_for_files and self.at is not None:
                 raise DefinitionError(
                     f"{context}: {name}={value!r} applies only to files loaded into the lake",
                     f"Remove {name}=, or use a lake table.",
                 )
-        for option in BY_COLUMN:
+        for option in PER_COLUMN_OPTIONS:
             for name in getattr(self, option) or ():
                 if isinstance(self.schema, Mapping) and name not in self.schema:
                     raise DefinitionError(
@@ -311,12 +314,12 @@ class Source(ByValue):
                     f"source {self.name!r}: {name}= requires event_time=",
                     "Set event_time= to the event timestamp column.",
                 )
-        if self.available_at not in ("", HELD_SINCE):
+        if self.available_at not in ("", VALID_FROM_COLUMN):
             raise DefinitionError(
                 f"source {self.name!r}: available_at= requires event_time=",
                 f"Use event_time={self.available_at!r} if the rows are valid from that time.",
             )
-        set_fields(self, event_time=HELD_SINCE)
+        set_fields(self, event_time=VALID_FROM_COLUMN)
 
     def _set_event_id(self) -> None:
         if self.event_id is not None:
@@ -352,7 +355,7 @@ class Source(ByValue):
         if self.available_at == APPENDED:
             columns[APPENDED] = "time"
         if self.has_facts:
-            columns |= dict.fromkeys((HELD_SINCE, ARRIVED), "time")
+            columns |= dict.fromkeys((VALID_FROM_COLUMN, ARRIVAL_COLUMN), "time")
         set_fields(self, schema=FrozenMap(columns))
         if isinstance(self.expect, Expect):
             self.expect.check(self.name, columns)
@@ -400,7 +403,7 @@ class Source(ByValue):
     @property
     def has_facts(self) -> bool:
         """Whether the rows are facts, which have no event time and are valid until replaced."""
-        return self.event_time == HELD_SINCE
+        return self.event_time == VALID_FROM_COLUMN
 
     @property
     def named_columns(self) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record
 from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.sources import Entity, Source
-from tondo.features.durations import as_duration, duration, plain
+from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import (
     Aggregation,
@@ -419,14 +419,14 @@ def _validate_default(context: str, ref: str, value: Any) -> Any:
     """Validates a default. Durations are rejected unless the feature's name indicates µs."""
     check_type(context, "a key of defaults", ref, str)
     if (duration_us := as_duration(value)) is value:
-        return plain(value)  # a plan warns if it looks like a duration in the wrong unit
+        return to_plain_number(value)  # a plan warns if it looks like a duration in the wrong unit
     if not says_microseconds(str(ref)):
         raise DefinitionError(
             f"{context}: the default for {ref} must be a plain number, not a duration",
             "Convert it to the feature's unit. Time differences are in seconds, as in "
             "days(7) / seconds(1).",
         )
-    return plain(duration_us)
+    return to_plain_number(duration_us)
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService

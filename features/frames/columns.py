@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from tondo.features.durations import Duration, ScaledDuration
 from tondo.features.errors import BadInput
 from tondo.features.frames.values import (
-    PLAIN,
+    PLAIN_TYPES,
     is_from,
     is_nan,
     kind_of_value,
@@ -189,7 +189,7 @@ def _map_child_types(
 
 def _from_python(name: str, values: list[Any]) -> FrameColumn:
     types = set(map(type, values)) - {type(None)}
-    if len(types) <= 1 and types <= {*PLAIN, list, np.ndarray}:  # the usual case, and fast
+    if len(types) <= 1 and types <= {*PLAIN_TYPES, list, np.ndarray}:  # the usual case, and fast
         with suppress(*CONVERSION_ERRORS):
             return _from_arrow(name, pa.array(values))
     if types & {Duration, ScaledDuration} and not says_microseconds(name):

@@ -11,7 +11,7 @@ from uuid import UUID
 import numpy as np
 import pyarrow as pa
 
-PLAIN = frozenset({type(None), bool, bytes, float, int, str})
+PLAIN_TYPES = frozenset({type(None), bool, bytes, float, int, str})
 """The types whose values need no conversion."""
 _MISSING = frozenset({"MaskedConstant", "NAType", "NaTType"})
 _KINDS: tuple[tuple[Any, str], ...] = (
@@ -40,7 +40,7 @@ def is_from(library: str, value: Any, *classes: str) -> bool:
 
 def python_value(value: Any) -> Any:
     """Recursively converts a value to built-in Python types. NA and NaT become None."""
-    if type(value) in PLAIN:
+    if type(value) in PLAIN_TYPES:
         return value
     if type(value).__name__ in _MISSING:
         return None

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Never
 
-from tondo.features.durations import plain
+from tondo.features.durations import to_plain_number
 from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import SuggestsMethods, method_names
 from tondo.features.language.expressions import Expr, raising_method, uses_query_time, wrap
@@ -70,7 +70,7 @@ class Aggregation(ByValue, SuggestsMethods):
         length = validate_duration(f"{self.kind}().over({window!r})", "", window)
         if type(length) is int and is_round_in_another_unit(length):
             length = BareNumber(length)
-        return replace(self, window=plain(length))
+        return replace(self, window=to_plain_number(length))
 
     def where(self, condition: Expr, *more: Never) -> Aggregation:
         """Returns a copy that aggregates only the events matching a condition.

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import ValueStateError
-from tondo.features.language.compile_row import function_of
+from tondo.features.language.compile_row import scalar_function_for
 from tondo.features.language.expressions import (
     Call,
     Col,
@@ -175,7 +175,7 @@ def _compile_strict(tree: TypedExpr) -> Callable[..., Cells]:
     node = tree.node
     assert isinstance(node, Call)
     vector = _find_kernel(node, tree)
-    return _vectorize(vector) if vector else _map_rows(function_of(node, tree), tree.dtype)
+    return _vectorize(vector) if vector else _map_rows(scalar_function_for(node, tree), tree.dtype)
 
 
 def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
@@ -236,7 +236,7 @@ def _fill_null(value: Cells, filler: Cells) -> Cells:
     return _select(~value.nulls | value.errors, value, filler)
 
 
-def _choose(condition: Cells, then: Cells, otherwise: Cells) -> Cells:
+def _if_else(condition: Cells, then: Cells, otherwise: Cells) -> Cells:
     chosen = _select(condition.values & ~condition.nulls, then, otherwise)
     return Cells(chosen.values, chosen.nulls, chosen.errors | condition.errors)
 
@@ -254,7 +254,7 @@ def _or(a: Cells, b: Cells) -> Cells:
 _NULL_AWARE_OPS: dict[str, Callable[..., Cells]] = {
     "and": _and,
     "fill_null": _fill_null,
-    "if": _choose,
+    "if": _if_else,
     "is_null": _is_null,
     "or": _or,
 }

@@ -42,7 +42,7 @@ def _compile(value: TypedExpr) -> RowFunction:
     assert isinstance(node, Call)
     args = [_compile(arg) for arg in value.args]
     special = _NULL_AWARE_OPS.get(node.op)
-    return special(args) if special else _propagate_nulls(function_of(node, value), args)
+    return special(args) if special else _propagate_nulls(scalar_function_for(node, value), args)
 
 
 def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
@@ -92,7 +92,7 @@ def _fill_null(args: list[RowFunction]) -> RowFunction:
     return fill
 
 
-def _choose(args: list[RowFunction]) -> RowFunction:
+def _compile_conditional(args: list[RowFunction]) -> RowFunction:
     condition, then, otherwise = args
     return lambda row, q: then(row, q) if condition(row, q) else otherwise(row, q)
 
@@ -117,13 +117,13 @@ def _logical_operator(decisive: bool) -> Callable[[list[RowFunction]], RowFuncti
 _NULL_AWARE_OPS: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
     "and": _logical_operator(False),
     "fill_null": _fill_null,
-    "if": _choose,
+    "if": _compile_conditional,
     "is_null": _is_null,
     "or": _logical_operator(True),
 }
 
 
-def function_of(node: Call, value: TypedExpr) -> Callable[..., Any]:
+def scalar_function_for(node: Call, value: TypedExpr) -> Callable[..., Any]:
     """Returns the scalar function that implements an operation on non-null values."""
     source = value.args[0].dtype
     if node.op == "cast":

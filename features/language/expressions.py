@@ -15,8 +15,8 @@ from tondo.features.durations import (
     ScaledDuration,
     as_duration,
     is_duration,
-    plain,
-    without_float_noise,
+    remove_float_noise,
+    to_plain_number,
 )
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.attributes import SuggestsMethods
@@ -405,7 +405,7 @@ def lit(value: Any) -> Lit:
     if isinstance(value, np.generic) and not isinstance(value, np.datetime64):
         value = value.item()
     if is_duration(value):
-        number = lit(without_float_noise(plain(value)))
+        number = lit(remove_float_noise(to_plain_number(value)))
         unit = value.unit if isinstance(value, ScaledDuration) else 1
         return DurationLit(number.value, number.dtype, unit)
     if value is None:

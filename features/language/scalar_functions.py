@@ -116,7 +116,7 @@ def geo_distance(lat1: float, lon1: float, lat2: float, lon2: float) -> float:
     return 2 * EARTH_RADIUS_KM * math.asin(min(1.0, math.sqrt(a)))
 
 
-def date_of(days: Any) -> tuple[Any, Any, Any]:
+def civil_from_days(days: Any) -> tuple[Any, Any, Any]:
     """Converts days since 1970 (int or array) to year, month, day (Hinnant's civil_from_days)."""
     shifted = days + 719_468
     day_of_era = shifted % 146_097
@@ -130,13 +130,13 @@ def date_of(days: Any) -> tuple[Any, Any, Any]:
 
 
 TIME_PARTS: dict[str, Callable[[Any], Any]] = {
-    "day": lambda t: date_of(t // DAY)[2],
+    "day": lambda t: civil_from_days(t // DAY)[2],
     "hour": lambda t: t // HOUR % 24,
     "minute": lambda t: t // MINUTE % 60,
-    "month": lambda t: date_of(t // DAY)[1],
+    "month": lambda t: civil_from_days(t // DAY)[1],
     "second": lambda t: t // SECOND % 60,
     "weekday": lambda t: (t // DAY + 3) % 7,
-    "year": lambda t: date_of(t // DAY)[0],
+    "year": lambda t: civil_from_days(t // DAY)[0],
 }
 """Functions that extract calendar parts from a time in µs, or from an array of times."""
 

@@ -47,7 +47,7 @@ def uses_zones(data: Any) -> bool:
 
 
 @cache
-def warn_if_other_database(model: str, version: str) -> None:
+def warn_on_tzdata_mismatch(model: str, version: str) -> None:
     """Logs a warning, once, if a model was trained with another time zone database."""
     if version != DATABASE_VERSION:
         logging.getLogger("tondo").warning(

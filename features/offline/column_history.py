@@ -110,7 +110,7 @@ class _ColumnGaps:
     def _skipped_row_remarks(self, name: str) -> Iterator[str]:
         source, count = self.view.source, self.counts.nulls[name]
         if count and count == self.counts.rows:
-            yield self._no_history(name, f"{self.view.name}:*")
+            yield self._no_history_remark(name, f"{self.view.name}:*")
         elif count:
             # Some events have no key by nature, such as the orders of guests.
             is_fault = name in _time_columns(source) or self._count_never_loaded(name)
@@ -123,7 +123,7 @@ class _ColumnGaps:
     def _missing_value_remarks(self, name: str, features: str) -> Iterator[str]:
         counts, table = self.counts, self.view.source.table
         if counts.rows and counts.empty[name] == counts.rows:
-            yield self._no_history(name, features)
+            yield self._no_history_remark(name, features)
         elif count := self._count_never_loaded(name):
             when = "before it had" if count == counts.absent[name] else "without"
             yield (
@@ -157,7 +157,7 @@ class _ColumnGaps:
                 f"If they should, {self._remedy}"
             )
 
-    def _no_history(self, name: str, features: str) -> str:
+    def _no_history_remark(self, name: str, features: str) -> str:
         return (
             f"column {name!r} is null in every row of {self.view.source.table}, so {features} "
             f"has no history. If the column was renamed, keep its old name in the source, or "

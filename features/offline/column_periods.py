@@ -75,13 +75,13 @@ def _count_by_day(
     rows_by_day, values_by_day = Counter[int](), {name: Counter[int]() for name in columns}
     for rows in pieces:
         days = micros(rows[time]) // DAY
-        rows_by_day.update(_counts(days))
+        rows_by_day.update(_day_counts(days))
         for name, counts in values_by_day.items():
-            counts.update(_counts(days[rows[name].is_valid().to_numpy()]))
+            counts.update(_day_counts(days[rows[name].is_valid().to_numpy()]))
     return rows_by_day, values_by_day
 
 
-def _counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
+def _day_counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
     distinct, counts = np.unique(days, return_counts=True)
     return dict(zip(distinct.tolist(), counts.tolist(), strict=True))
 

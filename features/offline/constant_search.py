@@ -15,7 +15,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.offline.spelling import MATCHERS, similar_value
 from tondo.features.offline.value_origins import ColumnReader, ValueOrigin
 from tondo.features.values.dtypes import DType, to_arrow
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 
 _SAMPLE_ROWS = 1_000_000
 """The search stops after this many rows without a similar value, to keep joins fast."""
@@ -79,7 +79,7 @@ def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list
                 continue
             search.rows += batch.num_rows
             for expr in expressions[search]:
-                if (key := structure(expr)) not in values:
+                if (key := structural_key(expr)) not in values:
                     values[key] = _distinct_values(expr, table.dtypes, batch)
                 # Most batches repeat the categories of the one before.
                 previous = seen.get(search, values[key][:0])

@@ -19,7 +19,7 @@ from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import events_of
 from tondo.features.offline.exchange import read_partition, write_split
 from tondo.features.offline.join import pin_snapshots, read_snapshots
-from tondo.features.offline.join_work import buckets_of_ids, event_side
+from tondo.features.offline.join_work import buckets_of_ids, event_partition_key
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_types
@@ -109,7 +109,7 @@ def _first_events(
     folder: Path,
 ) -> Iterator[pa.Table]:
     """Yields batches of entity keys with each key's earliest availability time."""
-    views = {event_side(view): view.view for view in plan.views}.values()
+    views = {event_partition_key(view): view.view for view in plan.views}.values()
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source

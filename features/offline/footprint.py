@@ -49,7 +49,7 @@ class Footprint:
         """
         if not history.snapshots:
             return self
-        new = [(after.at, rows) for _, after, rows in loads(history, self.last is None)]
+        new = [(after.at, rows) for _, after, rows in iter_batch_loads(history, self.last is None)]
         totals = accumulate((rows for _, rows in new), initial=self._total(len(self.load_times)))
         return replace(
             self,
@@ -64,7 +64,9 @@ class Footprint:
         return self.load_totals[count - 1] if count else 0
 
 
-def loads(history: History, is_complete: bool = True) -> Iterator[tuple[int | None, Snapshot, int]]:
+def iter_batch_loads(
+    history: History, is_complete: bool = True
+) -> Iterator[tuple[int | None, Snapshot, int]]:
     """Yields (previous snapshot id, snapshot, rows added) for each batch load.
 
     Skips snapshots whose predecessor has expired, because the difference is unknown.

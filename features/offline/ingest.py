@@ -22,7 +22,7 @@ from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Ints, KnownRows, known_rows
 from tondo.features.offline.lake import (
     MARK_PREFIX,
-    REPEATED,
+    REPEATED_ROWS_KEY,
     Condition,
     Lake,
     TableSpec,
@@ -61,11 +61,11 @@ from tondo.features.values.naming import did_you_mean
 FUTURE_TOLERANCE = DAY
 """The maximum time that ``available_at`` may be in the future, in µs."""
 Mask = npt.NDArray[np.bool_]
-REASON, FILE = "__reason", "__file"
+REASON_COLUMN, FILE_COLUMN = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
 RULE_VIOLATION_PREFIX = "not as expected: "
 """The prefix of a dead letter's reason when a rule rejected it. The rule's name follows."""
-REPLACED = f"{MARK_PREFIX}replaced"
+REPLACED_AT_KEY = f"{MARK_PREFIX}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
 TimeRange = tuple[int, int]
 """An event time range [start, end), in UTC µs."""
@@ -141,7 +141,7 @@ def ingest(
     """
     plan = plan_ingest(lake, source, files, again=again, format=format, needed=needed)
     if not plan.todo:
-        return nothing_to_do(lake, plan)
+        return noop_report(lake, plan)
     source = plan.source
     now = (clock or SystemClock()).now()
     validator = RowValidator(source, now + future_tolerance, future_tolerance, plan.is_first)
@@ -150,14 +150,14 @@ def ingest(
     )
     with known_rows(lake, source, again) as known:
         new = _yield_then_store_dead_letters(
-            lake, plan, validator, typed_pieces(plan, validator, progress, known)
+            lake, plan, validator, iter_valid_batches(plan, validator, progress, known)
         )
         try:
             snapshot = lake.append(source.table, new, digest=plan.digest, summary=plan.marks)
         except Conflict:
             if again or not set(plan.digests) <= lake.describe(source.table).digests:
                 raise
-            return nothing_to_do(lake, plan)
+            return noop_report(lake, plan)
     return plan.report(validator.counts, snapshot, known=known.count)
 
 
@@ -416,7 +416,7 @@ class RowValidator:
         return new
 
     def _add_dead_letters(self, letters: pa.Table, reason: str, file: str) -> None:
-        for name, text in ((REASON, reason), (FILE, file)):
+        for name, text in ((REASON_COLUMN, reason), (FILE_COLUMN, file)):
             letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
         self.dead.append(letters)
 
@@ -497,7 +497,7 @@ def conflict_reason(source: Source) -> str:
 def dead_letter_table(source: Source) -> TableSpec:
     """Returns the dead-letter table spec: the source's columns plus reason and file."""
     columns = source_table(source).schema
-    fields = [*columns, pa.field(REASON, pa.string()), pa.field(FILE, pa.string())]
+    fields = [*columns, pa.field(REASON_COLUMN, pa.string()), pa.field(FILE_COLUMN, pa.string())]
     return TableSpec(dead_letter_name(source), pa.schema(fields))
 
 
@@ -518,12 +518,14 @@ def store_dead_letters(
     table = dead_letter_table(source)
     lake.create(table)
     try:
-        lake.append(table.name, list(letters), digest=digest, summary={REPEATED: str(accepted)})
+        lake.append(
+            table.name, list(letters), digest=digest, summary={REPEATED_ROWS_KEY: str(accepted)}
+        )
     except Conflict:
         return  # an earlier attempt stored them, but did not finish
 
 
-def typed_pieces(
+def iter_valid_batches(
     plan: IngestPlan,
     validator: RowValidator,
     progress: ProgressCallback | None,
@@ -550,7 +552,7 @@ def _yield_then_store_dead_letters(
     )
 
 
-def nothing_to_do(lake: Lake, plan: IngestPlan) -> IngestReport:
+def noop_report(lake: Lake, plan: IngestPlan) -> IngestReport:
     """Returns the report for a load in which every file was already ingested."""
     report = plan.report(Counter(), lake.describe(plan.source.table).snapshot)
     return replace(report, nothing_to_do=True, remarks=plan.remarks)
@@ -609,7 +611,7 @@ def replace_range(
         has_outside_id = known.ids_outside(*span)
         duplicates = []
         for rows in _check_in_range(
-            source, span, typed_pieces(plan, validator, progress), day_remarks
+            source, span, iter_valid_batches(plan, validator, progress), day_remarks
         ):
             new_days.update(rows_by_day([rows[time]]))
             new_values.update(value_counts(rows, columns))
@@ -623,7 +625,7 @@ def replace_range(
                 "Nothing was changed. To check the files, run: tondo features preview FILE",
             )
         reasons = Counter(
-            reason for letters in validator.dead for reason in letters[REASON].to_pylist()
+            reason for letters in validator.dead for reason in letters[REASON_COLUMN].to_pylist()
         )
         if not source.has_facts:
             check_no_emptied_days(
@@ -639,7 +641,7 @@ def replace_range(
 
     with known_rows(lake, source) as known:
         rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(known))
-        summary = {**plan.marks, REPLACED: str(now)}
+        summary = {**plan.marks, REPLACED_AT_KEY: str(now)}
         if span == ALL_TIME:
             summary |= marks_for_replace_all(
                 lake.describe(source.table), source, plan.digests, format

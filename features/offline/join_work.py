@@ -11,7 +11,13 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import duplicate_mask, event_ids, late, micros, well_formed
+from tondo.features.algebra.view import (
+    duplicate_mask,
+    event_ids,
+    late_event_mask,
+    micros,
+    well_formed_mask,
+)
 from tondo.features.batch.queries import numbers_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -53,8 +59,8 @@ class JoinJob:
 
     def events_of_chunk(self, view: ViewPlan, chunk: int) -> str:
         """Returns the path of a chunk's bucketed events for a view's source and entity."""
-        sides = [event_side(other) for other in self.plan.views]
-        return f"{self.folder}/events-{sides.index(event_side(view))}-{chunk}.arrow"
+        sides = [event_partition_key(other) for other in self.plan.views]
+        return f"{self.folder}/events-{sides.index(event_partition_key(view))}-{chunk}.arrow"
 
     def finished_part(self, part: int) -> str:
         """Returns the path of a spine part with all features joined."""
@@ -124,12 +130,12 @@ class BucketRange:
         return f"{self.job.folder}/{name}"
 
 
-def event_side(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
+def event_partition_key(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
     """Returns the source and entity key, which determine how a view's events are split."""
     return view.view.source.name, view.view.entity.keys
 
 
-def cut_times(work: BucketRange, max_rows: int) -> list[int]:
+def find_split_times(work: BucketRange, max_rows: int) -> list[int]:
     """Returns sorted, distinct times (UTC µs) that split a bucket every ``max_rows`` events."""
     column = work.view.view.source.event_time
     pieces = _read_batches(work, [column])
@@ -238,8 +244,8 @@ def split_ids(work: IdChunk) -> None:
     numbers = [np.arange(file.first, file.first + file.rows) for file in work.files]
     events = events.append_column(_ROW, pa.array(np.concatenate(numbers)))
     events = events.append_column(_ID, event_ids(events, source))
-    events = events.filter(pc.and_(well_formed(events, source), events.column(_ID).is_valid()))
-    events = events.filter(pa.array(~late(events, source)))
+    events = events.filter(pc.and_(well_formed_mask(events, source), events.column(_ID).is_valid()))
+    events = events.filter(pa.array(~late_event_mask(events, source)))
     events = events.drop_columns([_ID])
     write_split(work.result, events, buckets_of_ids(events, source, work.buckets), work.buckets)
 
@@ -255,7 +261,7 @@ def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArra
     return bucket_ids
 
 
-def find_repeated(work: IdBucket) -> int:
+def find_duplicate_events(work: IdBucket) -> int:
     """Writes the row numbers of a bucket's duplicate events and returns their count."""
     events = read_partition(work.chunks, work.bucket)
     repeated = duplicate_mask(events, work.source)

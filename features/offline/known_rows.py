@@ -129,7 +129,7 @@ def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[Know
     """Creates a duplicate checker against the current snapshot of a source's table."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
-        yield KnownRows(_table(lake, source, snapshot), again)
+        yield KnownRows(_open_snapshot(lake, source, snapshot), again)
 
 
 @dataclass(frozen=True)
@@ -217,7 +217,7 @@ def _ranges_containing(lower: Ints, upper: Ints, values: Ints) -> Ints:
     return candidates[first < np.searchsorted(ordered, upper[candidates], side="right")]
 
 
-def _table(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
+def _open_snapshot(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
     files, ranges = [], []
     if snapshot and hasattr(lake, "ranges"):
         for file, *span in lake.ranges(source.table, source.event_time, snapshot=snapshot):

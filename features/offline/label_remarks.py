@@ -17,7 +17,7 @@ from tondo.features.offline.empty_features import is_always_null
 from tondo.features.offline.events import events_of
 from tondo.features.offline.labels import Label
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.load_review import find_conflicts, read_in_time
+from tondo.features.offline.load_review import find_conflicts, read_on_time_rows
 
 _SAMPLE_TIMES = 30
 
@@ -67,7 +67,7 @@ def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     compared = [name for name in label.value.names() if name not in names]
     if not compared:
         return
-    read = partial(read_in_time, partial(events_of(source, lake).pieces, snapshot), source)
+    read = partial(read_on_time_rows, partial(events_of(source, lake).pieces, snapshot), source)
     if count := find_conflicts(read, source, names, compared).ids:
         yield (
             f"{source.table} has labels with the same {', '.join(names)} that differ in "

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.values.naming import did_you_mean
@@ -124,11 +124,11 @@ DIGEST = "tondo.digest"
 """The summary key for the digest of the data that a snapshot added."""
 MARK_PREFIX = "tondo.mark."
 """The prefix for summary keys that later snapshots inherit until overwritten."""
-AT, KIND = "tondo.at", "tondo.kind"
+COMMIT_TIME_KEY, COMMIT_KIND_KEY = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
-REMOVED = "tondo.removed"
+REMOVED_ROWS_KEY = "tondo.removed"
 """The summary key for the number of rows that a ``replace`` removed."""
-REPEATED = "tondo.repeated"
+REPEATED_ROWS_KEY = "tondo.repeated"
 """The summary key that counts dead letters also loaded into the source's table."""
 PARTITION, OFFSET = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
@@ -179,8 +179,8 @@ class TableSpec:
                 "Set available_at='…' to an existing timestamp column, or use a new table for the "
                 "streamed source.",
             )
-        has_facts = HELD_SINCE in self.schema.names
-        if (HELD_SINCE in new.schema.names) != has_facts:
+        has_facts = VALID_FROM_COLUMN in self.schema.names
+        if (VALID_FROM_COLUMN in new.schema.names) != has_facts:
             raise Conflict(
                 f"{self.name} was created for a source with{'out' * has_facts} event_time=",
                 "Restore the source's previous definition, or give it a new table.",
@@ -399,9 +399,12 @@ def next_summary(
 ) -> dict[str, str]:
     """Builds a new snapshot's summary, inheriting persistent keys from the previous summary."""
     marks = {key: value for key, value in previous_summary.items() if key.startswith(MARK_PREFIX)}
-    commit_time = max(now, int(previous_summary.get(AT, 0)))
+    commit_time = max(now, int(previous_summary.get(COMMIT_TIME_KEY, 0)))
     return (
-        marks | dict(summary or {}) | {AT: str(commit_time)} | ({DIGEST: digest} if digest else {})
+        marks
+        | dict(summary or {})
+        | {COMMIT_TIME_KEY: str(commit_time)}
+        | ({DIGEST: digest} if digest else {})
     )
 
 

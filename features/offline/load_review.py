@@ -11,8 +11,8 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.fact_rows import fact_id
-from tondo.features.algebra.view import late, on_time_events, typed_columns, valid_events
-from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.algebra.view import late_event_mask, on_time_events, typed_columns, valid_events
+from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
@@ -64,7 +64,7 @@ def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> It
                 yield f"features ignore {rows_text(count)} without {' or '.join(keys)}"
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
-        read_on_time = partial(read_in_time, read, source)
+        read_on_time = partial(read_on_time_rows, read, source)
         yield from conflict_remark(
             find_conflicts(read_on_time, source, source.id_columns),
             source.id_columns,
@@ -91,7 +91,7 @@ def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
     if source.lateness is None or source.event_time == source.available_at:
         return
     pieces = read([source.event_time, source.available_at])
-    if count := sum(int(late(rows, source).sum()) for rows in pieces):
+    if count := sum(int(late_event_mask(rows, source).sum()) for rows in pieces):
         yield (
             f"{rows_text(count)} arrived more than {duration(source.lateness)} after "
             f"{source.event_time} (lateness=), so features ignore them"
@@ -133,13 +133,15 @@ def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView])
         if {*names} <= source.columns.keys():
             yield from conflict_remark(
                 find_conflicts(read, source, names),
-                [name for name in names if name != HELD_SINCE],
+                [name for name in names if name != VALID_FROM_COLUMN],
                 "features use the row with the largest values. To override this, load a file "
                 "with one row per key",
             )
 
 
-def read_in_time(read: LoadReader, source: Source, columns: Sequence[str]) -> Iterator[pa.Table]:
+def read_on_time_rows(
+    read: LoadReader, source: Source, columns: Sequence[str]
+) -> Iterator[pa.Table]:
     """Reads ``columns`` and the time columns, skipping malformed and late rows."""
     times = (source.event_time, source.available_at)
     return (on_time_events(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))

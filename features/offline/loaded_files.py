@@ -20,13 +20,13 @@ from tondo.features.offline.lake import (
 from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.reading.format import Format
 
-_SUPERSEDED = f"{MARK_PREFIX}superseded"
+_SUPERSEDED_KEY = f"{MARK_PREFIX}superseded"
 """The summary key that lists the files superseded by ``--replace all``."""
-_PREFIX = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
-"""The part of a digest stored under ``_SUPERSEDED``. Every later snapshot repeats it."""
-_FORMATS = f"{MARK_PREFIX}formats"
+_SHORT_DIGEST = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
+"""The part of a digest stored under ``_SUPERSEDED_KEY``. Every later snapshot repeats it."""
+_FORMATS_KEY = f"{MARK_PREFIX}formats"
 """The summary key that lists hashes of the read options used by past loads."""
-_UNFILLED = f"{MARK_PREFIX}unfilled"
+_UNFILLED_KEY = f"{MARK_PREFIX}unfilled"
 """The summary key that lists columns missing from the source during a past load."""
 _REVERT_REMARK = "these files were loaded before, and their values now replace those of later loads"
 
@@ -93,7 +93,7 @@ def _skipped_file_remarks(
             "to these files, repeat the command with --replace all, or replace only the time "
             "range that they cover"
         )
-    if {*table.summary.get(_FORMATS, "").split()} - {_format_digest(format)}:
+    if {*table.summary.get(_FORMATS_KEY, "").split()} - {_format_digest(format)}:
         yield (
             f"{source.table} contains rows that were loaded with different options, and skipped "
             "files are not reloaded. "
@@ -104,17 +104,17 @@ def _skipped_file_remarks(
 
 def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
     """Returns the snapshot summary entries for an append."""
-    formats = {*table.summary.get(_FORMATS, "").split(), _format_digest(format)}
+    formats = {*table.summary.get(_FORMATS_KEY, "").split(), _format_digest(format)}
     unfilled = {*unfilled_columns(table), *undeclared_columns(table, source)}
-    return {_FORMATS: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
+    return {_FORMATS_KEY: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
 
 
 def marks_for_replace_all(
     table: TableInfo, source: Source, digests: Iterable[str], format: Format
 ) -> dict[str, str]:
     """Returns the summary entries for a load that replaces all of a table's rows."""
-    others = sorted(d[_PREFIX] for d in file_digests(table.digests) - {*digests})
-    marks = {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
+    others = sorted(d[_SHORT_DIGEST] for d in file_digests(table.digests) - {*digests})
+    marks = {_SUPERSEDED_KEY: " ".join(others) or "-", _FORMATS_KEY: _format_digest(format)}
     if source.keep is not None or EXPIRED in table.summary:
         marks[EXPIRED] = ""
     return marks | _unfilled_mark(table, {*undeclared_columns(table, source)})
@@ -127,11 +127,15 @@ def undeclared_columns(table: TableInfo, source: Source) -> list[str]:
 
 def unfilled_columns(table: TableInfo) -> list[str]:
     """Returns the columns that a load left null because its source did not declare them."""
-    return list(json.loads(table.summary.get(_UNFILLED, "[]")))
+    return list(json.loads(table.summary.get(_UNFILLED_KEY, "[]")))
 
 
 def _unfilled_mark(table: TableInfo, columns: Set[str]) -> dict[str, str]:
-    return {_UNFILLED: json.dumps(sorted(columns))} if columns or _UNFILLED in table.summary else {}
+    return (
+        {_UNFILLED_KEY: json.dumps(sorted(columns))}
+        if columns or _UNFILLED_KEY in table.summary
+        else {}
+    )
 
 
 def _format_digest(format: Format) -> str:
@@ -146,5 +150,5 @@ def file_digests(digests: Iterable[str]) -> frozenset[str]:
 
 def current_digests(table: TableInfo) -> frozenset[str]:
     """Returns the digests of files loaded since the last full replacement."""
-    superseded = set(table.summary.get(_SUPERSEDED, "").split())
-    return frozenset(d for d in file_digests(table.digests) if d[_PREFIX] not in superseded)
+    superseded = set(table.summary.get(_SUPERSEDED_KEY, "").split())
+    return frozenset(d for d in file_digests(table.digests) if d[_SHORT_DIGEST] not in superseded)

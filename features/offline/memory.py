@@ -14,8 +14,8 @@ import pyarrow.compute as pc
 
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import (
-    AT,
-    KIND,
+    COMMIT_KIND_KEY,
+    COMMIT_TIME_KEY,
     ArrowRows,
     Condition,
     EraseResult,
@@ -72,9 +72,9 @@ class _Table:
         snapshots = [
             Snapshot(
                 id,
-                int(summary[AT]),
+                int(summary[COMMIT_TIME_KEY]),
                 self.snapshots[id].num_rows,
-                summary.get(KIND, "append"),
+                summary.get(COMMIT_KIND_KEY, "append"),
                 tags=tuple(sorted(tag for tag, tagged in self.tags.items() if tagged == id)),
                 digest=" ".join(digests_of(summary)),
             )
@@ -214,7 +214,7 @@ class MemoryLake:
             removed = table.rows().num_rows - remaining.num_rows
             if not (removed or any(part.num_rows for part in rows)):
                 return ReplaceResult(None, 0)
-            properties = {**(summary or {}), KIND: "replace"}
+            properties = {**(summary or {}), COMMIT_KIND_KEY: "replace"}
             return ReplaceResult(
                 self._commit(table, [remaining, *rows], digest, properties), removed
             )

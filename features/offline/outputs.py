@@ -78,7 +78,7 @@ def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
     if path.suffix.lower() == ".parquet":
         _check_parquet(first.schema)
     open_writer, rows = _WRITERS[path.suffix.lower()], 0
-    with replacing(path) as temporary, open_writer(temporary, first.schema) as writer:
+    with atomic_output(path) as temporary, open_writer(temporary, first.schema) as writer:
         for table in itertools.chain([first], rest):
             writer.write_table(table.cast(first.schema))
             rows += table.num_rows
@@ -125,7 +125,7 @@ def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 
 
 @contextmanager
-def replacing(path: Path) -> Iterator[Path]:
+def atomic_output(path: Path) -> Iterator[Path]:
     """Yields a temporary path that atomically replaces ``path``. Raises Unavailable on failure."""
     try:
         with atomic_write(path, unique_temporary(path)) as temporary:

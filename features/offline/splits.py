@@ -117,7 +117,7 @@ def _convert_legacy_keys(keys: pa.Table) -> pa.Table:
     return keys
 
 
-def split_data(split: Split) -> Any:
+def serialize_split(split: Split) -> Any:
     """Converts a split to JSON-serializable data."""
     if isinstance(split, EntitySplit):
         data = {"columns": list(split.columns), "first": split.first, "end": split.end}
@@ -126,7 +126,7 @@ def split_data(split: Split) -> Any:
 
 
 def parse_split(data: Any) -> Split:
-    """Parses a split from the JSON data that ``split_data`` returns."""
+    """Parses a split from the JSON data that ``serialize_split`` returns."""
     if isinstance(data, dict):
         return EntitySplit(**{**data, "columns": tuple(data["columns"])})
     start, end = data

@@ -36,10 +36,10 @@ from tondo.features.offline.join_work import (
     IdBucket,
     IdChunk,
     JoinJob,
-    cut_times,
-    event_side,
+    event_partition_key,
     filter_time_range,
-    find_repeated,
+    find_duplicate_events,
+    find_split_times,
     read_task_events,
     split_ids,
     split_task,
@@ -244,7 +244,9 @@ def _find_duplicate_rows(
                 buckets.append(IdBucket(source, tuple(paths), bucket, result))
     run("exchange ids", split_ids, chunks)
     duplicate_files: dict[str, tuple[str, ...]] = {}
-    for work, count in zip(buckets, run("find repeated ids", find_repeated, buckets), strict=True):
+    for work, count in zip(
+        buckets, run("find repeated ids", find_duplicate_events, buckets), strict=True
+    ):
         if count:
             duplicate_files[work.source.name] = (
                 *duplicate_files.get(work.source.name, ()),
@@ -269,7 +271,7 @@ def _event_chunks(
     sides: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
     for view in job.plan.views:
         if not sources[view.view.source.name].is_bucketed_for(view, job.buckets):
-            sides.setdefault(event_side(view), []).append(view)
+            sides.setdefault(event_partition_key(view), []).append(view)
     for (source, _), views in sides.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
         for chunk, files in enumerate(group_files(sources[source].files, TASK_ROWS)):
@@ -286,7 +288,11 @@ def _plan_bucket_tasks(
 ) -> Iterator[BucketRange]:
     view = job.plan.views[index]
     bucketed = event_files.is_bucketed_for(view, job.buckets)
-    chunks = [(c, rows) for c, rows in exchanged if event_side(c.view) == event_side(view)]
+    chunks = [
+        (c, rows)
+        for c, rows in exchanged
+        if event_partition_key(c.view) == event_partition_key(view)
+    ]
     paths = tuple(job.events_of_chunk(view, chunk.chunk) for chunk, _ in chunks)
     duplicate_files = repeated.get(view.view.source.name, ())
     for bucket in range(job.buckets):
@@ -300,6 +306,6 @@ def _split_hot_buckets(ranges: Iterable[BucketRange], run: Runner) -> list[Bucke
     """Splits the tasks of oversized buckets into smaller tasks."""
     tasks = list(ranges)
     hot = [work for work in tasks if work.rows > _HOT_BUCKET_FACTOR * TASK_ROWS]
-    cuts = run("cut hot buckets", lambda work: cut_times(work, TASK_ROWS), hot)
+    cuts = run("cut hot buckets", lambda work: find_split_times(work, TASK_ROWS), hot)
     subtasks = {work.result: split_task(work, times) for work, times in zip(hot, cuts, strict=True)}
     return [task for work in tasks for task in subtasks.get(work.result, [work])]

@@ -33,7 +33,7 @@ SAMPLE_ROWS = 50_000
 BINS = 20
 QUANTILES = (0.01, 0.25, 0.5, 0.75, 0.99)
 MAX_FREQUENT_VALUES = 10
-_AT, _KNOWN_AT, _DRAW = "__at", "__known", "__draw"
+_EVENT_TIME, _KNOWN_AT, _PRIORITY = "__at", "__known", "__draw"
 _NUMERIC_TYPES = ("float", "int", "time")
 
 TimeBounds = tuple[int | None, int | None]
@@ -108,7 +108,7 @@ def view_statistics(
         tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder,
     ):
         sample = sample_events(view, lake, snapshot, now, between, rows, seed)
-        times = pc.min_max(sample.column(_AT).cast(pa.int64())).as_py()
+        times = pc.min_max(sample.column(_EVENT_TIME).cast(pa.int64())).as_py()
         columns = _compute_features(plan, lake, sample, snapshots, Path(folder))
         features = tuple(statistics_of(output.feature, column) for output, column in columns)
     return ViewStatistics(
@@ -175,15 +175,15 @@ def sample_events(
             pc.greater(available_times, event_times), available_times, event_times
         )
         columns = [*(piece.column(k) for k in keys), event_times, visible_times]
-        events = pa.table(columns, [*keys, _AT, _KNOWN_AT]).drop_null()
+        events = pa.table(columns, [*keys, _EVENT_TIME, _KNOWN_AT]).drop_null()
         events = events.filter(pc.less_equal(events.column(_KNOWN_AT).cast(pa.int64()), now))
-        candidates = events.append_column(_DRAW, pa.array(random.random(events.num_rows)))
+        candidates = events.append_column(_PRIORITY, pa.array(random.random(events.num_rows)))
         sample = candidates if sample is None else pa.concat_tables([sample, candidates])
         if sample.num_rows > rows:
-            priorities = sample.column(_DRAW).to_numpy()
+            priorities = sample.column(_PRIORITY).to_numpy()
             sample = sample.take(pa.array(np.sort(np.argpartition(priorities, rows)[:rows])))
     assert sample is not None
-    return sample.drop_columns([_DRAW])
+    return sample.drop_columns([_PRIORITY])
 
 
 def _read_batches(

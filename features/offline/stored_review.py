@@ -30,7 +30,7 @@ from tondo.features.offline.load_review import (
     find_conflicts,
     key_remarks,
     late_remarks,
-    read_in_time,
+    read_on_time_rows,
     rows_text,
     tie_remarks,
 )
@@ -127,7 +127,7 @@ def _conflict_remarks(
     if not (source.id_columns and compared):
         return
     conflicts = find_conflicts(
-        partial(read_in_time, read, source), source, source.id_columns, compared
+        partial(read_on_time_rows, read, source), source, source.id_columns, compared
     )
     if conflicts.ids:
         remedy = (
@@ -149,7 +149,7 @@ def before_image_remarks(
     """Warns about before-images that have no matching row to retract."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _matched_columns(view)
-        if count := unmatched_before_images(read, source, view.entity.keys, columns):
+        if count := count_unmatched_before_images(read, source, view.entity.keys, columns):
             yield (
                 f"{source.table} has {rows_text(count)} with {source.before_image} = true but no "
                 f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
@@ -167,7 +167,7 @@ def _matched_columns(view: FeatureView) -> list[str]:
     return [name for name in names if name != view.source.before_image]
 
 
-def unmatched_before_images(
+def count_unmatched_before_images(
     read: LoadReader, source: Source, keys: Sequence[str], columns: Sequence[str]
 ) -> int:
     """Counts the before-images that have no earlier row with the same values in ``columns``.
@@ -177,7 +177,7 @@ def unmatched_before_images(
     flag = str(source.before_image)
 
     def pieces() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
-        for piece in read_in_time(read, source, [*columns, *source.id_columns, flag]):
+        for piece in read_on_time_rows(read, source, [*columns, *source.id_columns, flag]):
             rows = piece.filter(pa.array(non_null_mask(piece, keys)))
             if rows.num_rows:
                 is_image = rows[flag].fill_null(False).to_numpy()
@@ -202,10 +202,10 @@ def unmatched_before_images(
     order = np.lexsort((is_image, times, contents))
     is_unique = ids[order] == 0
     is_unique[np.unique(ids[order], return_index=True)[1]] = True
-    return _shortfall(contents[order[is_unique]], is_image[order[is_unique]])
+    return _count_unmatched_retractions(contents[order[is_unique]], is_image[order[is_unique]])
 
 
-def _shortfall(contents: Numbers, is_image: Mask) -> int:
+def _count_unmatched_retractions(contents: Numbers, is_image: Mask) -> int:
     """Counts the retractions that have no earlier insert, within each group of identical rows."""
     steps = np.where(is_image, -1, 1)
     balance = np.cumsum(steps)

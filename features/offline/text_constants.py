@@ -22,11 +22,11 @@ from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import LoadReader
 from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 
 _MIN_ROWS = 100
 """The minimum number of rows to scan before reporting a constant as absent."""
-_SHORT_LIST = 5
+_SHORT_LIST_LENGTH = 5
 """Lists longer than this, such as country codes, may include values absent from the data."""
 _SENTINELS = ("", 0, -1)
 """Sentinel values that conditions test for defensively. They are never reported."""
@@ -109,7 +109,11 @@ class ConstantCheck:
                     isinstance(constants[0], str) or _are_integer_columns(origins)
                 ):
                     continue
-                key = (op, constants, *((structure(each.expr), each.table) for each in origins))
+                key = (
+                    op,
+                    constants,
+                    *((structural_key(each.expr), each.table) for each in origins),
+                )
                 search = ConstantSearch(op, origins, dict.fromkeys(constants))
                 condition = _Condition(_describe(subject), constants, search, [])
                 self._conditions.setdefault(key, condition).features.append(name)
@@ -207,7 +211,7 @@ def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
                 f"Spelling, case and spaces must match exactly.{note}"
             )
     absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
-    is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
+    is_unexpected = len(condition.constants) <= max(_SHORT_LIST_LENGTH, len(search.missing))
     has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
     if absent and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
@@ -215,5 +219,5 @@ def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
 
 
 def _format_list(names: list[str]) -> str:
-    more = len(names) - _SHORT_LIST
-    return ", ".join(names[:_SHORT_LIST]) + (f" and {more:,} more" if more > 0 else "")
+    more = len(names) - _SHORT_LIST_LENGTH
+    return ", ".join(names[:_SHORT_LIST_LENGTH]) + (f" and {more:,} more" if more > 0 else "")

@@ -34,7 +34,7 @@ from tondo.features.offline.splits import (
     Split,
     parse_split,
     select_split,
-    split_data,
+    serialize_split,
     with_plain_keys,
 )
 from tondo.features.reading.files import file_digest
@@ -43,7 +43,7 @@ from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.files import atomic_write, sync_folder, write_file
 from tondo.features.values.naming import did_you_mean
 
-RECORD, SPINE, DATA = "record.json", "spine.parquet", "data.parquet"
+RECORD_FILE, SPINE_FILE, DATA_FILE = "record.json", "spine.parquet", "data.parquet"
 _BAD_VALUES = "bad-values.json"
 """Error and NaN counts, if any. A separate file, because the record's fields are fixed."""
 
@@ -81,12 +81,12 @@ class TrainingSet:
     @property
     def path(self) -> Path:
         """The path of the Parquet data file, which contains the spine and feature columns."""
-        return Path(self.folder) / DATA
+        return Path(self.folder) / DATA_FILE
 
     @property
     def spine(self) -> Path:
         """The path of the Parquet file with the training set's spine."""
-        return Path(self.folder) / SPINE
+        return Path(self.folder) / SPINE_FILE
 
     @boundary
     def table(self, split: str | None = None) -> pa.Table:
@@ -124,14 +124,16 @@ def build_training_set(
     snapshots = read_snapshots(plan, lake)
     with staging_folder(Path(folder)) as staging:
         parts = spine_parts(spine, plan, time_column)
-        write_tables(staging / SPINE, (with_plain_keys(p, (splits or {}).values()) for p in parts))
+        write_tables(
+            staging / SPINE_FILE, (with_plain_keys(p, (splits or {}).values()) for p in parts)
+        )
         record = {
             "plan": to_data(plan),
             "time_column": time_column,
             "inclusive": inclusive,
-            "spine_digest": file_digest(staging / SPINE),
+            "spine_digest": file_digest(staging / SPINE_FILE),
             "snapshots": snapshots,
-            "splits": {name: split_data(split) for name, split in (splits or {}).items()},
+            "splits": {name: serialize_split(split) for name, split in (splits or {}).items()},
         }
         if uses_zones(record["plan"]):
             record["tzdata"] = DATABASE_VERSION
@@ -141,8 +143,8 @@ def build_training_set(
             return load_training_set(destination)
         report = (join or local_join(lake))(
             plan,
-            staging / SPINE,
-            staging / DATA,
+            staging / SPINE_FILE,
+            staging / DATA_FILE,
             time_column=time_column,
             inclusive=inclusive,
             snapshots=snapshots,
@@ -152,10 +154,10 @@ def build_training_set(
             "service": plan.name,
             "fingerprint": plan.fingerprint,
             "rows": report.rows,
-            "digest": file_digest(staging / DATA),
+            "digest": file_digest(staging / DATA_FILE),
             "created_at": (clock or SystemClock()).now(),
         }
-        (staging / RECORD).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
+        (staging / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
         if bad_values := report.bad_values:
             (staging / _BAD_VALUES).write_bytes(
                 orjson.dumps({"errors": bad_values.errors, "nans": bad_values.nans})
@@ -171,7 +173,7 @@ def build_training_set(
 @boundary
 def load_training_set(folder: str | Path) -> TrainingSet:
     """Loads the training set stored in ``folder``. Raises NotFound or DamagedData."""
-    path = Path(folder) / RECORD
+    path = Path(folder) / RECORD_FILE
     if not path.exists():
         raise NotFound(f"no training set found in {folder}", "Build the training set first.")
     try:
@@ -196,7 +198,7 @@ def read_bad_values(folder: Path) -> BadValues:
 
 def training_sets(folder: str | Path) -> list[TrainingSet]:
     """Lists the training sets in a folder, newest first."""
-    sets = [load_training_set(path.parent) for path in Path(folder).glob(f"*/{RECORD}")]
+    sets = [load_training_set(path.parent) for path in Path(folder).glob(f"*/{RECORD_FILE}")]
     return sorted(sets, key=lambda item: (-item.created_at, item.id))
 
 
@@ -261,17 +263,20 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
     training set.
     """
     try:
-        record: dict[str, Any] = orjson.loads((folder / RECORD).read_bytes())
+        record: dict[str, Any] = orjson.loads((folder / RECORD_FILE).read_bytes())
     except (OSError, orjson.JSONDecodeError) as error:
         what = f"{folder} is not a training set: {error}"
         raise DamagedData(what, "Remove the folder.") from None
-    files = [folder / SPINE, folder / DATA]
+    files = [folder / SPINE_FILE, folder / DATA_FILE]
     is_affected = is_stale or any(has_rows_of(path, subject) for path in files)
     if is_affected and not record.get("erased"):
         _write_record(folder, record | {"erased": True})
     spine, data = (erase_from_parquet(path, subject) for path in files)
     if spine.rows or data.rows:
-        rows, digest = pq.read_metadata(folder / DATA).num_rows, file_digest(folder / DATA)
+        rows, digest = (
+            pq.read_metadata(folder / DATA_FILE).num_rows,
+            file_digest(folder / DATA_FILE),
+        )
         _write_record(folder, record | {"erased": True, "rows": rows, "digest": digest})
     return EraseResult(
         data.rows or spine.rows, 2, spine.files + data.files, spine.bytes + data.bytes
@@ -337,4 +342,4 @@ def _codec(file: pq.ParquetFile) -> str:
 
 
 def _write_record(folder: Path, record: Mapping[str, Any]) -> None:
-    write_file(folder / RECORD, orjson.dumps(record, option=orjson.OPT_INDENT_2))
+    write_file(folder / RECORD_FILE, orjson.dumps(record, option=orjson.OPT_INDENT_2))

@@ -55,7 +55,7 @@ def duplicate_positions(
         is_stored = has_key(rows)
         is_duplicate = is_stored & ~has_event(rows) if source.event_id else is_stored
         positions.append(rows[POSITION].to_numpy()[is_duplicate])
-        hashes, counts = np.unique(_hashes(rows, source)[~is_stored], return_counts=True)
+        hashes, counts = np.unique(_hash_keys(rows, source)[~is_stored], return_counts=True)
         repeated = hashes[(counts > 1) | seen.has(hashes)]
         has_repeated_keys |= bool(len(repeated))
         repeated_keys.add(repeated)
@@ -63,10 +63,10 @@ def duplicate_positions(
     if has_repeated_keys:
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
         candidates = pa.concat_tables(
-            rows.select([*columns, POSITION]).filter(repeated_keys.has(_hashes(rows, source)))
+            rows.select([*columns, POSITION]).filter(repeated_keys.has(_hash_keys(rows, source)))
             for rows in _candidates(read(), source)
         )
-        positions.append(_losers(candidates, source))
+        positions.append(_rejected_positions(candidates, source))
     return np.unique(np.concatenate(positions))
 
 
@@ -78,13 +78,13 @@ def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table
             yield rows.filter(has_key)
 
 
-def _hashes(rows: pa.Table, source: Source) -> Numbers:
+def _hash_keys(rows: pa.Table, source: Source) -> Numbers:
     """Hashes each unique key to 64 bits. Collisions are resolved later by comparing values."""
     key = typed_columns(rows, source, source.unique_columns)
     return np.asarray(row_digests([*key.values()])[0])
 
 
-def _losers(candidates: pa.Table, source: Source) -> Ints:
+def _rejected_positions(candidates: pa.Table, source: Source) -> Ints:
     """Returns the positions of duplicates, excluding the first event for each key."""
     key = source.unique_columns
     order = dict.fromkeys([*key, source.available_at, source.event_time, *candidates.column_names])

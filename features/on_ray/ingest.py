@@ -20,11 +20,11 @@ from tondo.features.offline.ingest import (
     RowValidator,
     dead_letter_table,
     find_duplicates,
-    nothing_to_do,
+    noop_report,
     plan_ingest,
 )
 from tondo.features.offline.known_rows import Ints, known_rows
-from tondo.features.offline.lake import REPEATED
+from tondo.features.offline.lake import REPEATED_ROWS_KEY
 from tondo.features.offline.lake_place import LakeLocation
 from tondo.features.offline.open_schema import RequiredColumns
 from tondo.features.on_ray.runner import RayRunner
@@ -82,7 +82,7 @@ def ingest_on_ray(
     intake = plan_ingest(lake, source, paths, again=again, format=format, needed=needed)
     source = intake.source
     if not intake.todo:
-        return nothing_to_do(lake, intake)
+        return noop_report(lake, intake)
     max_timestamp = (clock or SystemClock()).now() + future_tolerance
     validator = RowValidator(source, max_timestamp, future_tolerance, intake.is_first)
     file_parts = [
@@ -106,7 +106,11 @@ def ingest_on_ray(
                 result.letters for result in staged if result.letters is not None
             ]:
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
-                    summary = {REPEATED: str(sum(result.counts["unexpected"] for result in staged))}
+                    summary = {
+                        REPEATED_ROWS_KEY: str(
+                            sum(result.counts["unexpected"] for result in staged)
+                        )
+                    }
                     lake.commit(dead_letters, staged_letters, digest=intake.digest, summary=summary)
             parts = [result.rows for result in staged]
             snapshot = lake.commit(source.table, parts, digest=intake.digest, summary=intake.marks)

@@ -15,14 +15,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import late, micros, well_formed
+from tondo.features.algebra.view import late_event_mask, micros, well_formed_mask
 from tondo.features.batch.join import assemble, join_in_memory, key_table, stored_table
 from tondo.features.batch.kernel import AsOf, features_as_of
 from tondo.features.batch.queries import Ints, Mask, entity_codes, numbers_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
-from tondo.features.offline.ingest import REPLACED
+from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.lake import OFFSET, PARTITION, Lake
 from tondo.features.online.behind import (
     NEVER,
@@ -231,8 +231,8 @@ def features_at_positions(
 ) -> AsOf:
     """Recomputes a view's features from the events visible at each row's served position."""
     keys = key_table(view, spine, AT, 0)
-    events = events.filter(well_formed(events, view.view.source))
-    events = events.filter(pa.array(~late(events, view.view.source)))
+    events = events.filter(well_formed_mask(events, view.view.source))
+    events = events.filter(pa.array(~late_event_mask(events, view.view.source)))
     values: dict[str, list[pa.Array]] = {name: [] for name in view.features}
     errors: dict[str, list[Mask]] = {name: [] for name in view.features}
     order: list[Ints] = []
@@ -411,7 +411,7 @@ def comparable_rows(plan: ServicePlan, lake: Lake, logged: LoggedRows, now: int)
 def _is_unchanged(view: ViewPlan, lake: Lake, logged: LoggedRows) -> Mask:
     if view.view.source.at is not None:  # nothing records which of its rows were replaced
         return np.ones(logged.spine.num_rows, dtype=bool)
-    replaced = int(lake.describe(view.view.source.table).summary.get(REPLACED, _MIN_TIME))
+    replaced = int(lake.describe(view.view.source.table).summary.get(REPLACED_AT_KEY, _MIN_TIME))
     positions = logged.positions[view.role]
     return np.array([p.cut > replaced or p == NOWHERE for p in positions], dtype=bool)
 

@@ -71,7 +71,7 @@ class DeltaEvents(ExternalTable):
         """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
         schema = ExternalSchema.of(self.source, pa.schema(table.schema()))
-        if not schema.keeps_nulls(columns):
+        if not schema.preserves_nulls(columns):
             return super().null_counts(snapshot, columns)
         with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
             result = QueryBuilder().register("t", table).execute(count_query(schema, columns, "t"))

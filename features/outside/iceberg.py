@@ -84,7 +84,7 @@ class IcebergEvents(ExternalTable):
         external_schema = ExternalSchema.of(self.source, schema)
         with wrap_driver_errors(self.address, HINT, Exception):
             tasks = list(table.scan(snapshot_id=snapshot).plan_files())
-        if not external_schema.keeps_nulls(columns) or any(task.delete_files for task in tasks):
+        if not external_schema.preserves_nulls(columns) or any(task.delete_files for task in tasks):
             return super().null_counts(snapshot, columns)
         counts = NullCounts(sum(task.file.record_count for task in tasks))
         for name in columns:

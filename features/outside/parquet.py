@@ -62,7 +62,7 @@ class ParquetEvents(ExternalTable):
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
-        files = self._until(snapshot)
+        files = self._snapshot_files(snapshot)
         ExternalSchema.of(self.source, self._schema(files[-1])).needed(types)
         for file in map(self._file, files):
             if self._matches(file, where):
@@ -76,7 +76,7 @@ class ParquetEvents(ExternalTable):
     ) -> NullCounts:
         """Counts the nulls in the given columns, using file footers where possible."""
         counts = NullCounts()
-        for file in map(self._file, self._until(snapshot)):
+        for file in map(self._file, self._snapshot_files(snapshot)):
             with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
                 footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
                 external_schema = ExternalSchema.of(self.source, footer.schema.to_arrow_schema())
@@ -88,7 +88,7 @@ class ParquetEvents(ExternalTable):
                             counts.add_absent(name, footer.num_rows)
                     elif name in columns:
                         nulls = _footer_nulls(footer, external_schema.names[name])
-                        if nulls is not None and external_schema.keeps_nulls([name]):
+                        if nulls is not None and external_schema.preserves_nulls([name]):
                             counts.nulls[name] += nulls
                         else:
                             columns_to_scan[name] = self.source.columns[name]
@@ -203,7 +203,7 @@ class ParquetEvents(ExternalTable):
             raise NotFound(f"no Parquet files found in {self.address}", _HINT)
         return sorted(data, key=lambda file: (_mtime_ms(file), file.path))
 
-    def _until(self, snapshot: int) -> list[FileInfo]:
+    def _snapshot_files(self, snapshot: int) -> list[FileInfo]:
         files = [
             file
             for file in self._data_files(self._entries())

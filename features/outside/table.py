@@ -12,7 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.algebra.view import well_formed
+from tondo.features.algebra.view import well_formed_mask
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, filter_rows
@@ -96,7 +96,7 @@ class ExternalSchema:
             self.source.table, piece, types, self.source.format, names, remarks or Remarks()
         )
 
-    def keeps_nulls(self, columns: Iterable[str]) -> bool:
+    def preserves_nulls(self, columns: Iterable[str]) -> bool:
         """Checks whether the table's null statistics are accurate for these columns.
 
         Returns False for nested columns, and for columns where casting may turn blank strings into
@@ -293,7 +293,7 @@ class ExternalTable(ABC):
             read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
         for rows in self.rows(snapshot, read_types, where):
-            yield filter_rows(rows.filter(well_formed(rows, source)), where).select(columns)
+            yield filter_rows(rows.filter(well_formed_mask(rows, source)), where).select(columns)
 
 
 @contextmanager

@@ -30,7 +30,7 @@ from tondo.features.values.dtypes import DType, as_dtype, element_of, to_arrow
 
 Cast = Callable[[Column, pa.Array], pa.Array]
 _MAX_EXACT_INT = 2**53
-_EXACT_BY_BITS = {16: 2**11, 32: 2**24}
+_MAX_EXACT_INT_BY_BITS = {16: 2**11, 32: 2**24}
 
 
 def cast_column(
@@ -189,7 +189,7 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
 def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
     """Widens floats that represent integers or times to float64, replacing NaN with null."""
     bits, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
-    if limit := _EXACT_BY_BITS.get(bits):
+    if limit := _MAX_EXACT_INT_BY_BITS.get(bits):
         what = f"column {column.name!r} is stored as float{bits}, which rounds numbers above"
         column.remarks.add(f"{what} {limit:,},", pc.greater(pc.abs(numbers), limit).true_count)
     return pc.if_else(pc.is_nan(numbers), pa.scalar(None, pa.float64()), numbers)

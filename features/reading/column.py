@@ -102,7 +102,7 @@ class Column:
         row = self._row_of(row)
         return BadColumn(f"{self}{self._format_row(row)}: {reason}", hint, self.name, row)
 
-    def unclear(self, row: int | None, reason: str, hint: str) -> Unclear:
+    def ambiguity_error(self, row: int | None, reason: str, hint: str) -> Unclear:
         """Builds an error for an ambiguous value, or for the whole column if ``row`` is None."""
         row = None if row is None else self._row_of(row)
         location = "" if row is None else self._format_row(row)

@@ -176,7 +176,7 @@ class _RowClassifier:
                 self._filled -= _to_mask(column.is_null())
         self._texts = [column for column in columns if _may_have_labels(column)]
         self._has_label = self._find_labeled_rows()
-        self._suspects = (self._has_label | self._find_sparse_rows() | self._headers()) & (
+        self._suspects = (self._has_label | self._find_sparse_rows() | self._find_header_rows()) & (
             self._filled > 0
         )
         self._running: dict[int, npt.NDArray[np.float64]] = {}
@@ -218,7 +218,7 @@ class _RowClassifier:
 
     def leave_out(self, row: int, kind: str) -> None:
         """Excludes a row from the running sums and starts a new subtotal group."""
-        self._skipped_sums += np.nan_to_num([self._number(cell) for cell in self.cells(row)])
+        self._skipped_sums += np.nan_to_num([self._parse_number(cell) for cell in self.cells(row)])
         self._group_start = row + 1
         self._skipped_count += 1
         self._has_subtotals |= kind == TOTALS
@@ -260,7 +260,7 @@ class _RowClassifier:
             sparse if sparse.sum() <= max(_TRAILING_ROWS, self._rows / 4) else np.zeros_like(sparse)
         )
 
-    def _headers(self) -> Mask:
+    def _find_header_rows(self) -> Mask:
         # The first cell of a header can have a byte-order mark, where files were concatenated.
         index = max((index for index, name in enumerate(self._names) if name), default=0)
         names = pa.array([name.encode() for name in self._names], pa.binary())
@@ -282,11 +282,13 @@ class _RowClassifier:
         sample = pa.array(rows[:: -(len(rows) // _SAMPLE_ROWS + 1)])
         if not len(sample):
             return []
-        return [self._shape(column.take(sample).to_pylist()) for column in self._columns]
+        return [self._profile_column(column.take(sample).to_pylist()) for column in self._columns]
 
-    def _shape(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
+    def _profile_column(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
         texts = [text for text in map(_decode_cell, cells) if not _is_blank(text)]
-        numbers = [abs(number) for number in map(self._number, texts) if not math.isnan(number)]
+        numbers = [
+            abs(number) for number in map(self._parse_number, texts) if not math.isnan(number)
+        ]
         threshold = max(1.0, _MIN_MATCH_FRACTION * len(texts))
         return _ColumnProfile(
             is_filled=len(texts) >= _MIN_MATCH_FRACTION * len(cells),
@@ -297,7 +299,7 @@ class _RowClassifier:
             largest=max(numbers, default=0.0),
         )
 
-    def _blanks(self, cells: Sequence[str]) -> list[_ColumnProfile]:
+    def _blank_columns(self, cells: Sequence[str]) -> list[_ColumnProfile]:
         """Returns the columns that are blank in this row but usually contain a value."""
         pairs = zip(cells, self._column_profiles, strict=True)
         return [profile for cell, profile in pairs if profile.is_filled and _is_blank(cell)]
@@ -308,7 +310,9 @@ class _RowClassifier:
         ]
         number_cells = [cell for cell, profile in pairs if profile.is_number]
         if not pairs:  # only dashes, for numbers without a unit
-            return self._last >= _MIN_ROWS and not all(cells) and len(self._blanks(cells)) > 2
+            return (
+                self._last >= _MIN_ROWS and not all(cells) and len(self._blank_columns(cells)) > 2
+            )
         if not number_cells or self._last < _MIN_ROWS or any(map(_NUMBER.fullmatch, number_cells)):
             return False
         text_cells = [cell for cell, profile in pairs if not profile.is_number]
@@ -324,8 +328,10 @@ class _RowClassifier:
                 return self._classify_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
         if texts or row - self._group_start < 3 or not self._has_large_number(cells):
             return None
-        min_matches = 1 if self._blanks(cells) else 2
-        return (TOTALS, True) if len(self._sums(row, cells)) >= min_matches else None
+        min_matches = 1 if self._blank_columns(cells) else 2
+        return (
+            (TOTALS, True) if len(self._matching_sum_columns(row, cells)) >= min_matches else None
+        )
 
     def _classify_labeled_totals(
         self, row: int, cells: Sequence[str], index: int, *, is_alone: bool
@@ -334,7 +340,11 @@ class _RowClassifier:
 
         ``is_alone`` means that no other column has text.
         """
-        label, profile, blanks = cells[index], self._column_profiles[index], self._blanks(cells)
+        label, profile, blanks = (
+            cells[index],
+            self._column_profiles[index],
+            self._blank_columns(cells),
+        )
         is_plain = bool(_LABEL.fullmatch(label) or _UNAMBIGUOUS_LABEL.search(label))
         is_closing = row >= self._closing
         if profile.is_typed and not _looks_like_code(label):
@@ -343,7 +353,7 @@ class _RowClassifier:
         elif is_plain and is_alone and self._lacks_id_and_time(cells, index):
             return TOTALS, True
         elif blanks:
-            if label in self._values and not (is_plain and profile.has_ids):
+            if label in self._ordinary_labels and not (is_plain and profile.has_ids):
                 return None
         elif not (profile.has_ids or (is_alone and _UNAMBIGUOUS_LABEL.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
@@ -353,7 +363,7 @@ class _RowClassifier:
                 return None
             if pc.equal(column, column[row]).true_count > 1:
                 return None
-        if self._adds_up(row, cells, label):
+        if self._is_sum_row(row, cells, label):
             return TOTALS, True
         if is_alone and is_closing and self._has_means(row, cells, label):
             return TOTALS, True
@@ -361,17 +371,17 @@ class _RowClassifier:
 
     def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
         """Checks whether a row has a label as its id, no timestamp, and another blank cell."""
-        blanks = self._blanks(cells)
+        blanks = self._blank_columns(cells)
         has_no_id = self._column_profiles[index].has_ids and not _looks_like_code(cells[index])
         return has_no_id and len(blanks) > 1 and any(profile.is_date for profile in blanks)
 
-    def _adds_up(self, row: int, cells: Sequence[str], label: str) -> bool:
+    def _is_sum_row(self, row: int, cells: Sequence[str], label: str) -> bool:
         """Checks whether a row is the sum of other rows, ignoring likely coincidences."""
         numbers = {i: n for i, n in self._numbers(cells).items() if n}
         if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
             return True
-        sums = self._sums(row, cells)
-        if all(numbers[column] == 1 and self._has_flags(column) for column in sums):
+        sums = self._matching_sum_columns(row, cells)
+        if all(numbers[column] == 1 and self._is_binary(column) for column in sums):
             return False  # a flag often equals the sum of the flags above it
         previous_row = self.cells(row - 1) if row else []
         mentions_group = any(
@@ -397,7 +407,7 @@ class _RowClassifier:
                 return True
         return False
 
-    def _has_flags(self, column: int) -> bool:
+    def _is_binary(self, column: int) -> bool:
         """Checks whether a column is binary (0 or 1)."""
         return bool(np.isin(np.diff(self._running_sums(column)), (0, 1)).all())
 
@@ -422,7 +432,7 @@ class _RowClassifier:
         return any(abs(n) < self._column_profiles[index].largest for index, n in numbers.items())
 
     @cached_property
-    def _values(self) -> frozenset[str]:
+    def _ordinary_labels(self) -> frozenset[str]:
         """Strings that resemble total labels but appear in complete rows, so count as data."""
         complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
@@ -444,7 +454,7 @@ class _RowClassifier:
     def _looks_like_note(self, row: int, cells: Sequence[str]) -> bool:
         filled = [index for index, cell in enumerate(cells) if cell]
         text, profile = cells[filled[0]], self._column_profiles[filled[0]]
-        if len(self._blanks(cells)) < len(filled):
+        if len(self._blank_columns(cells)) < len(filled):
             return False
         is_at_end = row > self._last - _TRAILING_ROWS
         if _NOTE.match(text) or (text.endswith(":") and is_at_end):
@@ -464,16 +474,16 @@ class _RowClassifier:
     def _has_large_number(self, cells: Sequence[str]) -> bool:
         """Checks whether a row has a number large enough to be a total."""
         pairs = zip(cells, self._column_profiles, strict=True)
-        return any(s.is_number and abs(self._number(c)) > 2 * s.largest for c, s in pairs)
+        return any(s.is_number and abs(self._parse_number(c)) > 2 * s.largest for c, s in pairs)
 
     def _numbers(self, cells: Sequence[str]) -> dict[int, float]:
         """Returns a row's values in the numeric columns, keyed by column index."""
-        numbers = enumerate(map(self._number, cells))
+        numbers = enumerate(map(self._parse_number, cells))
         return {
             i: n for i, n in numbers if self._column_profiles[i].is_number and not math.isnan(n)
         }
 
-    def _sums(self, row: int, cells: Sequence[str]) -> list[int]:
+    def _matching_sum_columns(self, row: int, cells: Sequence[str]) -> list[int]:
         """Returns the columns in which the row equals the running total or group subtotal.
 
         The first row is compared with the rows below it.
@@ -496,13 +506,13 @@ class _RowClassifier:
         if index not in self._running:
             codes = self._columns[index].fill_null(b"").dictionary_encode()
             numbers = np.array(
-                [self._number(_decode_cell(c)) for c in codes.dictionary.to_pylist()]
+                [self._parse_number(_decode_cell(c)) for c in codes.dictionary.to_pylist()]
             )
             column = np.nan_to_num(numbers)[codes.indices.to_numpy()]
             self._running[index] = np.concatenate([[0.0], np.cumsum(column)])
         return self._running[index]
 
-    def _number(self, text: str) -> float:
+    def _parse_number(self, text: str) -> float:
         """Parses a cell as a number. Returns NaN if it is not numeric."""
         if _NUMBER.fullmatch(text):
             point = "," if self._decimal == "," else "."

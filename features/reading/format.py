@@ -21,7 +21,7 @@ MONTHS = "months"
 """Months with their year, such as Nov-25 or 202511. Each is read as its first day."""
 DATES = (*ORDERS, SERIAL, MONTHS)
 DECIMALS = (".", ",")
-BY_COLUMN = {
+PER_COLUMN_OPTIONS = {
     "units": '{"amount": "$"}',
     "read_as": '{"amount": {"unknown": None}, "city": {"PARIS": "Paris"}}',
     "optional": '["coupon"]',
@@ -56,7 +56,7 @@ class Format:
 
     def __post_init__(self) -> None:
         for name, value in self.given().items():
-            if name in BY_COLUMN:
+            if name in PER_COLUMN_OPTIONS:
                 object.__setattr__(self, name, _freeze_option(name, value))
             elif not isinstance(value, str):
                 raise BadInput(f"{name}={value!r} must be a string", "Put the value in quotes.")
@@ -98,7 +98,9 @@ def _freeze_option(name: str, value: Any) -> Any:
             return FrozenMap(value) or None
     elif _is_mapping(value, Mapping) and all(_is_mapping(v, str | None) for v in value.values()):
         return FrozenMap({column: FrozenMap(texts) for column, texts in value.items()}) or None
-    raise BadInput(f"{name}={value!r} is not valid", f"For example: {name}={BY_COLUMN[name]}.")
+    raise BadInput(
+        f"{name}={value!r} is not valid", f"For example: {name}={PER_COLUMN_OPTIONS[name]}."
+    )
 
 
 def _is_mapping(value: Any, kind: Any) -> bool:

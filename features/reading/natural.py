@@ -63,7 +63,7 @@ _KINDS: Mapping[pa.DataType, Cast] = {
     UTC: _try_timestamps,
 }
 """The types that can be inferred, the narrowest first."""
-INFERRED = (*_KINDS, pa.null())
+INFERRED_TYPES = (*_KINDS, pa.null())
 
 
 @dataclass(slots=True)

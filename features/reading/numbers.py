@@ -42,24 +42,24 @@ _PROBE_ROWS = 100
 _MIN_THOUSANDS_MATCHES = 10
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
-_GAP = "[ '\u2019\u00a0\u202f]"
+_GROUP_SEPARATOR = "[ '\u2019\u00a0\u202f]"
 """Thousands separators that cannot be a decimal separator."""
 _SEPARATOR_PATTERNS = {".": (r"\.", ","), ",": (",", r"\.")}
 """Maps each decimal separator to regexes for itself and its thousands separator."""
 _PLAIN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
 _FLOATS = {
     sign: rf"(?:\d+{point}?\d*|{point}\d+)(?:e[+-]?\d+)?"
-    rf"|\d{{1,3}}(?:(?:{group}|{_GAP})\d{{3}})+(?:{point}\d*)?"
+    rf"|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}\d*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
-    "": rf"{_PLAIN}|\d{{1,3}}(?:{_GAP}\d{{3}})+(?:\.\d*)?|\d{{1,3}}(?:,\d{{3}})+\.\d*"
+    "": rf"{_PLAIN}|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+(?:\.\d*)?|\d{{1,3}}(?:,\d{{3}})+\.\d*"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
 _INTS = {
-    sign: rf"\d+(?:{point}0*)?|\d{{1,3}}(?:(?:{group}|{_GAP})\d{{3}})+(?:{point}0*)?"
+    sign: rf"\d+(?:{point}0*)?|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}0*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
-    "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GAP}\d{{3}})+"
+    "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
 _AMBIGUOUS = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
@@ -203,7 +203,7 @@ def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataTyp
     if column.decimal == UNCLEAR:
         allowed = pc.and_(allowed, pc.invert(_matches(numbers, _AMBIGUOUS)))
     _check_values(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
-    groups = f"{_GAP}|\\." if separator == "," else f"{_GAP}|,"
+    groups = f"{_GROUP_SEPARATOR}|\\." if separator == "," else f"{_GROUP_SEPARATOR}|,"
     numbers = pc.replace_substring_regex(numbers, groups, "")
     if separator == ",":
         numbers = pc.replace_substring(numbers, ",", ".")
@@ -233,7 +233,7 @@ def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str
     ]
     if len(candidates) == 2 and column.decimal not in candidates:
         hint = "Specify the decimal separator with --decimal , or --decimal ."
-        raise column.unclear(bad_row, f"{text!r} is an ambiguous number", hint)
+        raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous number", hint)
     if candidates:
         reason = (
             f", as the decimal separator is {column.decimal!r}"

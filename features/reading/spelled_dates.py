@@ -6,7 +6,7 @@ import re
 
 from tondo.features.reading.format import MONTHS
 
-PIVOT = 50
+CENTURY_PIVOT = 50
 """Two-digit years below this value are 20xx; all others are 19xx."""
 _MONTH_NAMES = (
     "january januar janvier enero gennaio januari janeiro jänner",
@@ -124,7 +124,7 @@ def month_number(word: str) -> int | None:
 def _expand_year(digits: str) -> str:
     if len(digits) == 4:
         return digits
-    return f"{20 if int(digits) < PIVOT else 19}{digits}"
+    return f"{20 if int(digits) < CENTURY_PIVOT else 19}{digits}"
 
 
 def _normalize_clock(rest: str | None) -> str:

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.column import Column
-from tondo.features.reading.spelled_dates import PIVOT
+from tondo.features.reading.spelled_dates import CENTURY_PIVOT
 
 Integers = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -37,7 +37,7 @@ class _CompactFormat:
         digits, year_digits = len(self.name), self.name.count("Y")
         year, rest = np.divmod(numbers, 10 ** (digits - year_digits))
         if year_digits == 2:
-            year = year + np.where(year < PIVOT, 2000, 1900)
+            year = year + np.where(year < CENTURY_PIVOT, 2000, 1900)
         rest, micros = np.divmod(rest * 10 ** (16 - digits + year_digits), 10**6)
         month, day, hour, minute, second = (rest // 100**n % 100 for n in range(4, -1, -1))
         start = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
@@ -96,7 +96,7 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
         )
     if len(formats) > 1:
         reason = f"{integers[row]} is ambiguous: it matches both {form.name} and {formats[1].name}"
-        raise column.unclear(
+        raise column.ambiguity_error(
             row, reason, f"If the values are dates, format them as 2025-03-01T12:30.{unit_hint}"
         )
     is_unambiguous = form.is_evident or column.format.dates == "year-first"
@@ -105,7 +105,7 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
         options += [] if column.format.zone else ["a time zone, such as --times UTC"]
         caveat = "but may be a Unix timestamp" if form.unit else "without a time zone"
         hint = f"To parse the values as {form.name}, add {' and '.join(options)}.{unit_hint}"
-        raise column.unclear(row, f"{integers[row]} looks like {form.name}, {caveat}", hint)
+        raise column.ambiguity_error(row, f"{integers[row]} looks like {form.name}, {caveat}", hint)
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
 

@@ -19,7 +19,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
 from tondo.features.reading.layout import TextTableReader
 from tondo.features.reading.names import duplicate_names, is_index, match_columns
-from tondo.features.reading.natural import INFERRED, TypeInference, infer_cast
+from tondo.features.reading.natural import INFERRED_TYPES, TypeInference, infer_cast
 from tondo.features.reading.piece import FileReader, Piece
 from tondo.features.reading.typed_totals import totals_remarks
 from tondo.features.reading.workbook import SheetRows
@@ -311,6 +311,6 @@ def _cast(column: Column, values: Any, field: pa.Field, needed: Mapping[str, DTy
         return cast_column(column, values, dtype)
     if isinstance(values, list):
         return pa.array(values, field.type)
-    if pa.types.is_string(values.type) and field.type in INFERRED:
+    if pa.types.is_string(values.type) and field.type in INFERRED_TYPES:
         return infer_cast(column, values, field.type)
     return values.cast(field.type)

@@ -19,7 +19,7 @@ from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, clean_strings, strict_cast
-from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, normalize_date
+from tondo.features.reading.spelled_dates import CENTURY_PIVOT, date_of_digits, normalize_date
 from tondo.features.reading.stamps import parse_compact_times
 from tondo.features.reading.utc_offsets import check_utc_offsets
 from tondo.features.values.dtypes import SCALARS, as_dtype
@@ -49,7 +49,7 @@ _YEAR_LAST = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
 _SERIAL_OF_1970, _FIRST_SERIAL, _LAST_SERIAL = 25_569, 61, 2_958_466
 """Day numbers of spreadsheets. Excel and others disagree about those before March 1900."""
 _FAR_FUTURE = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local time
-_FIRST, _LAST = -62_135_596_800_000_000, 253_402_300_799_999_999
+_MIN_TIMESTAMP_US, _MAX_TIMESTAMP_US = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
 _MAX_MICROS = (1 << 63) - 1
 _ISO_BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
@@ -88,11 +88,11 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     if unit is None and (compact := _parse_compact(numbers)) is not None:
         if column.format.zone is None:
             bad_row = pc.index(compact.is_valid(), True).as_py()
-            raise column.unclear(
+            raise column.ambiguity_error(
                 bad_row, f"{numbers[bad_row].as_py()} has no time zone", _ZONE_HINT
             )
         return times_from_local(column, compact)
-    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(non_null):
+    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_small_integers(non_null):
         return _from_digits(column, numbers, column.format.dates)
     if unit is None:
         first_unit = _infer_unit(non_null[:1])
@@ -101,7 +101,7 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         )
         bad_row = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
         number = numbers[bad_row].as_py()
-        raise column.unclear(
+        raise column.ambiguity_error(
             bad_row, f"{number} is not a valid timestamp, or its unit is ambiguous", _UNIT_HINT
         )
     factor = 10**6 // UNITS[unit]
@@ -124,7 +124,7 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
 
 
-def _are_short(numbers: npt.NDArray[Any]) -> bool:
+def _are_small_integers(numbers: npt.NDArray[Any]) -> bool:
     """Checks whether all numbers are integers too small to be Unix timestamps."""
     return bool(((numbers >= 0) & (numbers < _EARLIEST) & (numbers % 1 == 0)).all())
 
@@ -139,7 +139,9 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
         hint = f"Check --dates {order}, or format dates as 2025-01-31."
         raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not a date", hint)
     if order != MONTHS:
-        what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+        what = (
+            f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
+        )
         column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
     return times_from_local(column, local)
 
@@ -166,20 +168,24 @@ def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
     if not is_outside_calendar(times):
         return times
     numbers, day = times.cast(pa.int64()), 86_400_000_000
-    in_range = pc.and_(pc.greater(numbers, _FIRST - day), pc.less(numbers, _LAST + day))
+    in_range = pc.and_(
+        pc.greater(numbers, _MIN_TIMESTAMP_US - day), pc.less(numbers, _MAX_TIMESTAMP_US + day)
+    )
     if (bad_row := pc.index(in_range, False).as_py()) >= 0:
         raise column.row_error(bad_row, "timestamp out of range (years 1 to 9999)", _CALENDAR_HINT)
-    is_clamped = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
+    is_clamped = pc.or_(pc.less(numbers, _MIN_TIMESTAMP_US), pc.greater(numbers, _MAX_TIMESTAMP_US))
     what = "timestamps outside the years 1 to 9999; the nearest valid timestamp was used"
     column.remarks.add(f"column {column.name!r} has {what}", pc.sum(is_clamped).as_py())
-    nearest = pc.if_else(pc.less(numbers, _FIRST), _FIRST, numbers)
-    return pc.if_else(pc.greater(numbers, _LAST), _LAST, nearest).cast(UTC)
+    nearest = pc.if_else(pc.less(numbers, _MIN_TIMESTAMP_US), _MIN_TIMESTAMP_US, numbers)
+    return pc.if_else(pc.greater(numbers, _MAX_TIMESTAMP_US), _MAX_TIMESTAMP_US, nearest).cast(UTC)
 
 
 def is_outside_calendar(times: pa.Array) -> bool:
     """Checks whether any time is outside the years 1 to 9999 that Python and Iceberg support."""
     ends = pc.min_max(times.cast(pa.int64())).as_py()
-    return ends["min"] is not None and (ends["min"] < _FIRST or ends["max"] > _LAST)
+    return ends["min"] is not None and (
+        ends["min"] < _MIN_TIMESTAMP_US or ends["max"] > _MAX_TIMESTAMP_US
+    )
 
 
 def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
@@ -193,7 +199,7 @@ def times_from_local(
     """Converts naive timestamps to UTC. Raises Unclear if no time zone is configured."""
     zone = column.format.zone
     if zone is None:
-        raise column.unclear(None, what, _ZONE_HINT)
+        raise column.ambiguity_error(None, what, _ZONE_HINT)
     naive = as_dtype(local.cast(pa.timestamp(local.type.unit, "UTC")), "time").cast(LOCAL)
     if zone == "UTC":
         return naive.cast(UTC)
@@ -260,7 +266,9 @@ def _parse_by_parts(column: Column, texts: pa.Array, normalized: pa.Array) -> pa
         return aware
     if column.format.zone is None:
         bad_row = pc.index(naive.is_valid(), True).as_py()
-        raise column.unclear(bad_row, f"{texts[bad_row].as_py()!r} has no time zone", _ZONE_HINT)
+        raise column.ambiguity_error(
+            bad_row, f"{texts[bad_row].as_py()!r} has no time zone", _ZONE_HINT
+        )
     return pc.coalesce(times_from_local(column, naive), aware)
 
 
@@ -274,7 +282,7 @@ def _normalize_dates(column: Column, texts: pa.Array, is_unparsed: pa.Array) -> 
         short_years += count * is_short
         if spellings[text] == text:
             break  # this value fails the column, so the rest don't matter
-    what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+    what = f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
     column.remarks.add(f"column {column.name!r} has {what}", short_years)
     return replace_values(texts, spellings)
 
@@ -310,8 +318,10 @@ def _build_local_times(
     text = texts[bad_row].as_py()
     if column.format.dates is None and (match := _YEAR_LAST.fullmatch(normalized[bad_row].as_py())):
         if len(match["year"]) == 2:
-            raise column.unclear(bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT)
-        raise column.unclear(bad_row, f"{text!r} is an ambiguous date", _ORDER_HINT)
+            raise column.ambiguity_error(
+                bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT
+            )
+        raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous date", _ORDER_HINT)
     raise column.bad_value(bad_row, text, "is not a valid timestamp", HINTS["time"])
 
 

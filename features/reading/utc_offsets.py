@@ -10,7 +10,7 @@ from tondo.features.reading.column import Column
 _DATE = r"\d[-/.]\d{1,2}[-/.]\d{1,4}"
 _CLOCK = r"\d:\d\d(?:[.,]\d+)?(?: ?[aApP][mM])?"
 _INVALID_OFFSET = r"-(?:1[3-9]|[2-9]\d)(?::?\d\d)?|-12:?(?:0[1-9]|[1-5]\d)|[-+]\d\d:?[6-9]\d"
-_IMPOSSIBLE = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_INVALID_OFFSET})"
+_TIME_WITH_INVALID_OFFSET = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_INVALID_OFFSET})"
 _RANGE = r" (?P<start>\d{1,2}:\d\d) ?-(?P<end>\d\d:\d\d)"
 _DATE_AND_NUMBER = rf"{_DATE} ?-\d\d(?::?\d\d)?"
 _HINT = "If the value is a time range, use only its start or end, as in 2025-07-01 17:00."
@@ -18,9 +18,9 @@ _HINT = "If the value is a time range, use only its start or end, as in 2025-07-
 
 def check_utc_offsets(column: Column, texts: pa.Array) -> None:
     """Raises BadColumn for an impossible UTC offset, and warns about suspicious offsets."""
-    if not _ends_with(texts, f"{_IMPOSSIBLE}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
+    if not _ends_with(texts, f"{_TIME_WITH_INVALID_OFFSET}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
         return
-    if (bad_row := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:
+    if (bad_row := pc.index(_ends_with(texts, _TIME_WITH_INVALID_OFFSET), True).as_py()) >= 0:
         reason = "has an invalid UTC offset"
         raise column.bad_value(bad_row, texts[bad_row].as_py(), reason, _HINT)
     start, end = pc.extract_regex(texts, rf"{_RANGE}\s*$").drop_null().flatten()

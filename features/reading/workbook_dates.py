@@ -22,7 +22,10 @@ def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]
     is_text = pc.match_substring_regex(texts, _TEXT)
     if not is_text.true_count:
         return
-    unconverted, converted = _parts(texts, _TEXT), _parts(texts, _DATE_CELL)
+    unconverted, converted = (
+        _extract_day_and_month(texts, _TEXT),
+        _extract_day_and_month(texts, _DATE_CELL),
+    )
     unambiguous = sum(max(parts) > _MONTHS for parts in unconverted)
     ambiguous = [parts for parts in converted if max(parts) <= _MONTHS]
     if (
@@ -38,7 +41,7 @@ def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]
         )
 
 
-def _parts(texts: pa.Array, pattern: str) -> list[tuple[int, int]]:
+def _extract_day_and_month(texts: pa.Array, pattern: str) -> list[tuple[int, int]]:
     """Returns the day and month of each matching string, in their written order."""
     matches = pc.extract_regex(texts, pattern).drop_null().to_pylist()
     return [(int(match["first"]), int(match["second"])) for match in matches]

@@ -170,7 +170,7 @@ def _end_of_complete_appends(
     end = mark
     # An incomplete append after the mark was cut off by a crash and never acknowledged.
     with suppress(DamagedData):
-        for record in segment.records(fd, path, mark, size):
+        for record in segment.iter_records(fd, path, mark, size):
             if record.last:
                 end = record.after
     return end
@@ -213,7 +213,7 @@ def _erase_from(path: Path, offsets: Collection[int]) -> int:
         start = SegmentPosition(first, HEADER_BYTES, NEVER)
         tombstones = [
             segment.erased_record(record)
-            for record in segment.records(file.fileno(), path, start, end.position)
+            for record in segment.iter_records(file.fileno(), path, start, end.position)
             if record.offset in offsets and not record.erased
         ]
         if tombstones:

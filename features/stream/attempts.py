@@ -36,7 +36,7 @@ class Attempt:
     is_open: bool = False
 
     @property
-    def culprit(self) -> int | None:
+    def poison_offset(self) -> int | None:
         """The offset of the event that caused ``MAX_CRASHES`` consecutive crashes, or None."""
         return self.offset if self.is_open and self.tries >= MAX_CRASHES else None
 

@@ -23,14 +23,14 @@ from tondo.features.system.files import sync_folder
 
 # This only reserves address space. The file is sparse, so unused pages take no disk space.
 _MAP_BYTES = 1 << 38
-_OFFSET = b"offset"
+_OFFSET_KEY = b"offset"
 _NEXT_SPACE = b"next space"
 _META = b"meta:"
-_SHORT, _LONG = b"\0", b"\1"
+_INLINE_KEY_TAG, _HASHED_KEY_TAG = b"\0", b"\1"
 # LMDB's keys have at most 511 bytes: 4 for the space, 1 for the kind.
 _MAX_INLINE_KEY_BYTES = 506
 
-DATA = "data.mdb"
+DATA_FILE = "data.mdb"
 """The file name of the checkpoint's LMDB database."""
 _LOCK, _COPY, _DAMAGED = "lock.mdb", "copy", "damaged"
 
@@ -67,7 +67,7 @@ class Checkpoint:
     def offset(self) -> int:
         """Returns the offset of the saved state, or 0 if nothing was saved."""
         with self._transaction() as txn:
-            return _decode_int(txn.get(_OFFSET, db=self._metadata))
+            return _decode_int(txn.get(_OFFSET_KEY, db=self._metadata))
 
     def meta(self, name: str) -> bytes | None:
         """Returns the metadata last saved under this name."""
@@ -113,7 +113,7 @@ class Checkpoint:
                 self._apply_changes(txn, self._ensure_prefix(txn, space), cells)
             for name, value in (meta or {}).items():
                 txn.put(_META + name.encode(), value, db=self._metadata)
-            txn.put(_OFFSET, _encode_int(offset), db=self._metadata)
+            txn.put(_OFFSET_KEY, _encode_int(offset), db=self._metadata)
         self._last_offset = offset
 
     def drop(self, space: str) -> None:
@@ -176,7 +176,7 @@ class Checkpoint:
         self.close()
 
     def _check_single_writer(self, txn: Any) -> None:
-        offset = _decode_int(txn.get(_OFFSET, db=self._metadata))
+        offset = _decode_int(txn.get(_OFFSET_KEY, db=self._metadata))
         if offset != self._last_offset:
             raise Conflict(
                 f"another process moved checkpoint {self._path} from offset "
@@ -264,7 +264,7 @@ def replace_checkpoint(path: Path, file: Path) -> None:
     copy = path / _COPY
     shutil.rmtree(copy, ignore_errors=True)
     copy.mkdir(parents=True)
-    shutil.copyfile(file, copy / DATA)
+    shutil.copyfile(file, copy / DATA_FILE)
     _install_copy(path)
     (path / _DAMAGED).unlink(missing_ok=True)
 
@@ -276,11 +276,11 @@ def erase_cells(path: Path, unwanted: CellPredicate, traces: Sequence[bytes] = (
     or if the file contains any byte string in ``traces``. The replacement is atomic. Raises the
     same errors as Checkpoint.
     """
-    if not (path / DATA).exists():
+    if not (path / DATA_FILE).exists():
         return 0
     with Checkpoint(path) as checkpoint:
         erased_count = checkpoint.copy_to(path / _COPY, unwanted)
-    if erased_count or _contains_any(path / DATA, traces):
+    if erased_count or _contains_any(path / DATA_FILE, traces):
         _install_copy(path)
     shutil.rmtree(path / _COPY, ignore_errors=True)
     return erased_count
@@ -288,10 +288,10 @@ def erase_cells(path: Path, unwanted: CellPredicate, traces: Sequence[bytes] = (
 
 def _install_copy(path: Path) -> None:
     """Moves the prepared copy over the checkpoint file and removes the stale lock file."""
-    with (path / _COPY / DATA).open("rb") as file:
+    with (path / _COPY / DATA_FILE).open("rb") as file:
         os.fsync(file.fileno())
     (path / _LOCK).unlink(missing_ok=True)
-    os.replace(path / _COPY / DATA, path / DATA)
+    os.replace(path / _COPY / DATA_FILE, path / DATA_FILE)
     shutil.rmtree(path / _COPY)
     sync_folder(path)
 
@@ -304,7 +304,9 @@ def _contains_any(path: Path, traces: Sequence[bytes]) -> bool:
 def _encode_key(key: bytes) -> bytes:
     """Encodes a key for LMDB, replacing a long key with its digest."""
     return (
-        _SHORT + key if len(key) <= _MAX_INLINE_KEY_BYTES else _LONG + hashlib.sha256(key).digest()
+        _INLINE_KEY_TAG + key
+        if len(key) <= _MAX_INLINE_KEY_BYTES
+        else _HASHED_KEY_TAG + hashlib.sha256(key).digest()
     )
 
 
@@ -314,7 +316,7 @@ def _encode_value(key: bytes, value: bytes) -> bytes:
 
 
 def _decode_cell(stored_key: bytes, stored_value: bytes) -> tuple[bytes, bytes]:
-    if stored_key.startswith(_SHORT):
+    if stored_key.startswith(_INLINE_KEY_TAG):
         return stored_key[1:], stored_value
     end = 4 + int.from_bytes(stored_value[:4], "big")
     return stored_value[4:end], stored_value[end:]

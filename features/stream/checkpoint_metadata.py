@@ -24,7 +24,7 @@ _OFFSET_BYTES = 8
 
 
 @dataclass(slots=True)
-class Tally:
+class OutcomeCounts:
     """Outcome counts for the events before ``offset``. ``newest`` is the last append time."""
 
     offset: int
@@ -45,14 +45,14 @@ class Tally:
         return sum(self.outcomes.values())
 
 
-def load_tally(checkpoint: Checkpoint, first: int) -> Tally:
+def load_outcome_counts(checkpoint: Checkpoint, first: int) -> OutcomeCounts:
     """Loads outcome counts from a checkpoint, defaulting to zero at the offset ``first``."""
     raw = checkpoint.meta(_COUNTS)
     if raw is None:
-        return Tally(first)
+        return OutcomeCounts(first)
     counts = orjson.loads(raw)
     outcomes = dict.fromkeys(OUTCOMES, 0) | counts["outcomes"]
-    return Tally(
+    return OutcomeCounts(
         checkpoint.offset(), outcomes, counts["newest"], counts.get("rejected_after_copy", 0)
     )
 
@@ -122,14 +122,14 @@ def load_skipped_offsets(checkpoint: Checkpoint, view: str) -> frozenset[int]:
     return frozenset(int(offset) for name, _, offset in keys if name == view.encode())
 
 
-def culprit_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
+def poison_event_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
     """Builds checkpoint updates that quarantine a poison event, or skip it for a single view."""
     if attempt.view:
         return {SKIPPED_SPACE: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
     return {QUARANTINE: quarantine_changes({attempt.offset: attempt.skip_reason})}
 
 
-def flush_meta(tally: Tally, progress: Iterable[GenerationProgress]) -> dict[str, bytes]:
+def flush_meta(tally: OutcomeCounts, progress: Iterable[GenerationProgress]) -> dict[str, bytes]:
     """Encodes the outcome counts and generation progress as checkpoint metadata."""
     counts = {"outcomes": tally.outcomes, "newest": tally.newest}
     if tally.rejected_after_copy:

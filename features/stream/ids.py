@@ -21,7 +21,7 @@ from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.screen import ACCEPTED, DUPLICATE, Block
 
-SPACE = "ids"
+IDS_SPACE = "ids"
 _OFFSET_BYTES = 8
 _DIGEST_BYTES = 16
 _DIGEST_DTYPE = f"S{_DIGEST_BYTES}"
@@ -34,7 +34,7 @@ class SeenIds:
     result.
     """
 
-    def __init__(self, checkpoint: Checkpoint, space: str = SPACE) -> None:
+    def __init__(self, checkpoint: Checkpoint, space: str = IDS_SPACE) -> None:
         self._checkpoint = checkpoint
         self.space = space
         self._unsaved: dict[bytes, int] = {}

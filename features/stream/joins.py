@@ -33,7 +33,7 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.followed import SourceFollower
 from tondo.features.stream.generation import JoinPosition, JoinPositions, space_of
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.states import CACHED_ENTITIES, StateCache
+from tondo.features.stream.states import MAX_CACHED_ENTITIES, StateCache
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
@@ -189,7 +189,7 @@ class JoinedView:
         self._states.saved()
         if self._follower is not None:
             self._follower.saved()
-        if len(self._entries) > CACHED_ENTITIES:
+        if len(self._entries) > MAX_CACHED_ENTITIES:
             self._entries.clear()
 
     def _add(self, row: EventRow) -> None:
@@ -229,7 +229,7 @@ def is_id_space(space: str) -> bool:
     return f"{_IDS_SUFFIX}/" in space
 
 
-def belongs_to(space: str, head: Version) -> bool:
+def space_belongs_to_head(space: str, head: Version) -> bool:
     """Returns whether a checkpoint space holds a head's states or its joined views."""
     head_space = space_of(head)
     return space == head_space or f" of {head_space}/" in space

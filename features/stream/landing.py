@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import MARK_PREFIX, OFFSET, Lake, TableSpec, source_table
 from tondo.features.stream.conflicts import ConflictFinder
-from tondo.features.stream.message_letters import letter_table
+from tondo.features.stream.message_letters import stream_dead_letter_table
 from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
@@ -69,7 +69,7 @@ class PartitionLakeWriter:
     ) -> None:
         self._lake = lake
         self._rows = source_table(source)
-        self._dead_letter_table = letter_table(source)
+        self._dead_letter_table = stream_dead_letter_table(source)
         self._partition_name = f"{source.stream}/{partition}"
         self._mark = _mark_key(source, partition)
         self._read_block = read_block

@@ -35,7 +35,7 @@ COLUMNS = pa.schema(
 )
 
 
-def letter_table(source: Source) -> TableSpec:
+def stream_dead_letter_table(source: Source) -> TableSpec:
     """Returns the table spec for a stream's dead letters."""
     table = dead_letter_table(source)
     return replace(table, schema=pa.schema([*table.schema, *COLUMNS])) if source.topic else table

@@ -34,12 +34,12 @@ from tondo.features.stream.generation import (
     is_retired,
     versions_without_head,
 )
-from tondo.features.stream.ids import SPACE as IDS
+from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.ids import SeenIds, TailIds, id_digests
-from tondo.features.stream.joins import JoinManager, OpenLog, belongs_to
+from tondo.features.stream.joins import JoinManager, OpenLog, space_belongs_to_head
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
-from tondo.features.stream.replay import Replay, failure_reason, read_expired_blocks
+from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
 from tondo.features.stream.screen import Block, EventClassifier
 from tondo.features.stream.snapshots import Snapshots
 
@@ -87,7 +87,7 @@ class StreamProcessor:
             checkpoint, lake, open_log or _raise_log_not_open, future_tolerance
         )
         self._attempts = AttemptFile(checkpoint.folder / "attempt")
-        self._replay = Replay(checkpoint, self._attempts, self._read_block, STORAGE_ERRORS)
+        self._replay = HeadBuilder(checkpoint, self._attempts, self._read_block, STORAGE_ERRORS)
         self._quarantined: dict[int, str] = {}
         self._classifier = EventClassifier(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantined
@@ -227,8 +227,8 @@ class StreamProcessor:
     def _load(self) -> None:
         """Restores the state from the checkpoint. Unflushed events will be read again."""
         self._needs_reload = True
-        self._skip_culprit()
-        self._tally = metadata.load_tally(
+        self._skip_poison_event()
+        self._tally = metadata.load_outcome_counts(
             self._checkpoint, first_retained_offset(self._log, self._partition)
         )
         self._ids = SeenIds(self._checkpoint)
@@ -245,14 +245,14 @@ class StreamProcessor:
         self._oldest_flushed = self._oldest_unflushed = None
         self._needs_reload = False
 
-    def _skip_culprit(self) -> None:
+    def _skip_poison_event(self) -> None:
         """Skips the poison event, if one has repeatedly crashed the processor."""
         attempt = self._attempts.last(self._checkpoint.offset())
-        if attempt.culprit is not None:
+        if attempt.poison_offset is not None:
             _log.error(
                 "%s: event %s: %s", self._partition_name, attempt.offset, attempt.skip_reason
             )
-            self._checkpoint.save(self._checkpoint.offset(), metadata.culprit_changes(attempt))
+            self._checkpoint.save(self._checkpoint.offset(), metadata.poison_event_changes(attempt))
             self._attempts.clear_suspect()
 
     def _recover(self) -> None:
@@ -438,7 +438,7 @@ class StreamProcessor:
     def _build_head(self, version: Version) -> Generation:
         # States left by an earlier attempt at the same version must not be counted again.
         for space in self._checkpoint.spaces():
-            if belongs_to(space, version):
+            if space_belongs_to_head(space, version):
                 self._checkpoint.drop(space)
         join_positions = self._joins.begin(self._algebras[version.view], version)
         first_offset = first_retained_offset(self._log, self._partition)

@@ -23,7 +23,7 @@ from tondo.features.stream.screen import ACCEPTED, Block, truncate_reason
 _log = logging.getLogger("tondo.stream")
 
 
-class Replay:
+class HeadBuilder:
     """Backfills new heads with the events that a processor has already read.
 
     The given storage error types are re-raised instead of being blamed on an event.

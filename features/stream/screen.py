@@ -20,7 +20,7 @@ from tondo.features.definitions.sources import Source, future_event_reason
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.values import validate_value
-from tondo.features.offline.ingest import FILE, REASON
+from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.stream.log import NO_ROW, Event
 from tondo.features.stream.message_letters import MESSAGE, with_messages
@@ -86,8 +86,10 @@ class Block:
         is_dead_letter[[*flagged_rows, *conflicts]] = True
         rows = np.flatnonzero(is_dead_letter).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
-        letters = self._filter(is_dead_letter).append_column(REASON, pa.array(reasons, pa.string()))
-        letters = letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
+        letters = self._filter(is_dead_letter).append_column(
+            REASON_COLUMN, pa.array(reasons, pa.string())
+        )
+        letters = letters.append_column(FILE_COLUMN, pa.repeat(stream, letters.num_rows))
         if self.messages is None:
             return letters
         return with_messages(letters, [self.messages.get(row, {}) for row in rows])

@@ -134,7 +134,7 @@ def erased_record(record: SegmentRecord) -> tuple[int, bytes]:
     return record.end - len(checksum) - len(body), checksum + body
 
 
-def records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[SegmentRecord]:
+def iter_records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[SegmentRecord]:
     """Yields records from ``start`` to the byte ``stop``. Raises DamagedData on corruption."""
     offset, position, chunk_bytes = start.offset, start.position, _CHUNK_BYTES[0]
     while position < stop:
@@ -226,7 +226,7 @@ class Segment:
         self, fd: int, start: SegmentPosition, end: SegmentPosition
     ) -> Iterator[SegmentRecord]:
         offset = start.offset
-        for record in records(fd, self.path, start, end.position):
+        for record in iter_records(fd, self.path, start, end.position):
             if record.end >= self._index[-1].position + _STRIDE_BYTES:
                 self._index.append(record.after)
             offset += 1

@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.stream.checkpoint import (
-    DATA,
+    DATA_FILE,
     CellPredicate,
     Checkpoint,
     erase_cells,
@@ -87,7 +87,7 @@ class Snapshots:
             with checkpoint.copied() as copy_folder:
                 with Checkpoint(copy_folder) as snapshot:
                     offset = snapshot.offset()
-                self._store(offset, copy_folder / DATA)
+                self._store(offset, copy_folder / DATA_FILE)
             return offset
 
     def restore(self, path: Path, offset: int) -> bool:
@@ -107,7 +107,7 @@ class Snapshots:
             return True
         return False
 
-    def take_over(self, other: Snapshots) -> None:
+    def copy_latest_from(self, other: Snapshots) -> None:
         """Copies the partition's latest intact snapshot from another store."""
         for record in other._records():
             if record.offset <= self.offset():
@@ -128,7 +128,7 @@ class Snapshots:
                     continue
                 replace_checkpoint(copy, source)
                 erased_count += erase_cells(copy, unwanted, traces)
-                clean_records.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA)))
+                clean_records.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA_FILE)))
                 shutil.rmtree(copy)
             self._replace_records(clean_records)
         return erased_count

@@ -10,7 +10,7 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
 
-CACHED_ENTITIES = 100_000
+MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
 Changes: TypeAlias = Mapping[str, Sequence[Cell]]
 """New values, by checkpoint space."""
@@ -52,5 +52,5 @@ class StateCache:
     def saved(self) -> None:
         """Marks all states as saved, and clears the cache if it has grown too large."""
         self.touched.clear()
-        if len(self._by_key) > CACHED_ENTITIES:
+        if len(self._by_key) > MAX_CACHED_ENTITIES:
             self._by_key.clear()

@@ -17,7 +17,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 from tondo.features.errors import TondoError
 from tondo.features.system.extras import install_hint
-from tondo.features.system.wrong_arguments import wrong_argument
+from tondo.features.system.wrong_arguments import diagnose_wrong_argument
 
 Arguments = ParamSpec("Arguments")
 Value = TypeVar("Value")
@@ -53,7 +53,7 @@ class WrappedError(TondoError):
         wrapper_class, *others = type(self).__bases__
         if not others:
             return type(self), (self.what, self.hint)
-        return _create, (wrapper_class, others[0], self.what, self.hint)
+        return _create_wrapper, (wrapper_class, others[0], self.what, self.hint)
 
 
 class Unexpected(WrappedError):
@@ -86,7 +86,7 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     else:
         kind, what = Unexpected, f"unexpected error: {summary_of(error)}"
         hint = "This is probably a bug in Tondo. Please report it with the traceback."
-    result = _create(kind, type(error), what, hint)
+    result = _create_wrapper(kind, type(error), what, hint)
     result.__dict__.update({**error.__dict__, "what": what, "hint": hint})
     for name in (n for base, names in _FIELDS.items() if isinstance(error, base) for n in names):
         if (value := getattr(error, name, None)) is not None:
@@ -95,7 +95,7 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     return result
 
 
-def _create(kind: type[WrappedError], original: type, what: str, hint: str) -> WrappedError:
+def _create_wrapper(kind: type[WrappedError], original: type, what: str, hint: str) -> WrappedError:
     for base in original.__mro__:
         # Some classes that are written in C or Rust allow no subclasses: take the nearest base.
         with suppress(Exception):
@@ -144,7 +144,7 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
         except Exception as error:
             if _should_propagate(error):
                 raise
-            raise wrap_error(error, wrong_argument(function, args, kwargs)) from error
+            raise wrap_error(error, diagnose_wrong_argument(function, args, kwargs)) from error
         return cast(Value, _wrap_iterator(result)) if isinstance(result, Iterator) else result
 
     return wrapper

@@ -27,17 +27,17 @@ class ComputeTime:
         return ComputeTime(self.cpu - other.cpu, self.gpu - other.gpu)
 
 
-_workers: list[ComputeTime] = []
+_worker_times: list[ComputeTime] = []
 
 
 def count(worker: ComputeTime) -> None:
     """Records compute time that a cluster worker used on behalf of this process."""
-    _workers.append(worker)
+    _worker_times.append(worker)
 
 
 def total_worker_time() -> ComputeTime:
     """Returns the total compute time that workers have used on behalf of this process."""
-    return sum(_workers, ComputeTime())
+    return sum(_worker_times, ComputeTime())
 
 
 def _total_time() -> ComputeTime:

@@ -32,7 +32,7 @@ _TYPES: Mapping[str, tuple[Any, str]] = {
 }
 
 
-def wrong_argument(
+def diagnose_wrong_argument(
     function: Callable[..., Any], positional: Sequence[Any], keywords: Mapping[str, Any]
 ) -> tuple[str, str] | None:
     """Returns a (message, hint) pair for the first argument of the wrong type, or None."""

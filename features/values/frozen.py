@@ -34,10 +34,10 @@ class FrozenMap(Mapping[str, V]):
         return len(self._by_name)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Mapping) and structure(self) == structure(other)
+        return isinstance(other, Mapping) and structural_key(self) == structural_key(other)
 
     def __hash__(self) -> int:
-        return hash(structure(self))
+        return hash(structural_key(self))
 
     def __repr__(self) -> str:
         return repr(self._by_name)
@@ -52,19 +52,19 @@ class ByValue:
     __slots__ = ()
 
     def __eq__(self, other: object) -> bool:
-        return type(self) is type(other) and structure(self) == structure(other)
+        return type(self) is type(other) and structural_key(self) == structural_key(other)
 
     def __hash__(self) -> int:
-        return hash(structure(self))
+        return hash(structural_key(self))
 
 
-def structure(obj: Any) -> Any:
+def structural_key(obj: Any) -> Any:
     """Returns a definition's comparison key, in which NaN equals NaN and 1 differs from True."""
     if is_dataclass(obj):
-        parts = (structure(getattr(obj, f.name)) for f in fields(obj) if f.compare)
+        parts = (structural_key(getattr(obj, f.name)) for f in fields(obj) if f.compare)
         return (type(obj).__name__, *parts)
     if isinstance(obj, Mapping):
-        return ("map", *((name, structure(value)) for name, value in obj.items()))
+        return ("map", *((name, structural_key(value)) for name, value in obj.items()))
     if isinstance(obj, (tuple, list)):
-        return ("list", *(structure(item) for item in obj))
+        return ("list", *(structural_key(item) for item in obj))
     return (type(obj).__name__, obj.hex() if isinstance(obj, float) else obj)

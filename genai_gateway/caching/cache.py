@@ -63,7 +63,7 @@ class CacheKey:
             request = replace(request, document=_normalize_document(request.document))
         request = replace(request, document=_strip_irrelevant_fields(request.document))
         policy = exchange.report.policy if exchange.report else ""
-        binding = exchange.vault.binding() if exchange.vault else _NO_PLACEHOLDERS
+        binding = exchange.vault.placeholder_pairs() if exchange.vault else _NO_PLACEHOLDERS
         parts = (exchange.route.name, policy, binding, request)
         raw = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
         return cls(exchange.caller.project, hashlib.sha256(raw).hexdigest())

@@ -16,8 +16,8 @@ from tondo.genai_gateway.conversation import ChatRequest, Json, Media
 from tondo.genai_gateway.guardrails.positions import (
     MAX_FINDING_LENGTH,
     Visitor,
-    change_json_text,
     is_media_url,
+    transform_json_text,
     visit_request,
     walk_json,
 )
@@ -162,7 +162,7 @@ class _FieldRedactor:
         if name == "encrypted_content" and _ENCRYPTED.fullmatch(text):
             return self._visitor.name(text, self._path)
         if name == "arguments":
-            return change_json_text(text, self._scan)
+            return transform_json_text(text, self._scan)
         return self._scan(text)
 
     def _is_media(self, text: str) -> bool:
@@ -209,7 +209,7 @@ def _filter_string(name: str, text: str, visitor: CachingVisitor) -> str:
     if name in ANSWER_NAMES:
         return text if _KEYWORD.fullmatch(text) else visitor.name(visitor.seen(text), "answer")
     if name in ARGUMENTS and visitor.seen(text) == text:
-        return change_json_text(text, visitor.again)
+        return transform_json_text(text, visitor.again)
     return text if _is_base64_media(name, text) else visitor.again(text)
 
 

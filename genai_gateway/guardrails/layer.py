@@ -102,7 +102,7 @@ class GuardrailLayer:
         """Returns the redacted request to send to the model. Raises Blocked."""
         if not exchange.route.policy:
             return exchange.request
-        visitor = self._visitor(exchange, _request_text(exchange.request))
+        visitor = self._create_visitor(exchange, _request_text(exchange.request))
         return await asyncio.to_thread(redact_request, exchange.request, visitor)
 
     async def embedding(self, exchange: Exchange, request: _Texts) -> _Texts:
@@ -110,10 +110,10 @@ class GuardrailLayer:
         if not exchange.route.policy:
             return request
         request_text = "".join(text for text in request.inputs if isinstance(text, str))
-        visitor = self._visitor(exchange, request_text)
+        visitor = self._create_visitor(exchange, request_text)
         return await asyncio.to_thread(visit_embedding, request, visitor)
 
-    def _visitor(self, exchange: Exchange, request_text: str) -> InputVisitor:
+    def _create_visitor(self, exchange: Exchange, request_text: str) -> InputVisitor:
         guard = self._guards[exchange.route.policy]
         report = exchange.report = GuardrailReport(guard.policy.label)
         return InputVisitor(guard, Vault.for_text(request_text), report)

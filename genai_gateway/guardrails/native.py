@@ -96,7 +96,7 @@ class NativeFilter(StreamFilter):
             if type(event) is Native:
                 native = self._filter_native(event)
                 parsed, self._words, control_events = [*self._words, *control_events], [], []
-                self._judge(parsed)
+                self._validate_events(parsed)
                 if self.failure is not None:
                     return [*output, *_strip_finish_reason(parsed, native)]
                 output += [*parsed, *native]
@@ -104,7 +104,7 @@ class NativeFilter(StreamFilter):
                 control_events.append(event)
         return output + control_events
 
-    def _judge(self, events: list[Event]) -> None:
+    def _validate_events(self, events: list[Event]) -> None:
         if self._check is None or self.failure is not None:
             return
         try:
@@ -136,7 +136,7 @@ class NativeFilter(StreamFilter):
         output = self._feed(key, text)
         if output == text and chunk == self._clean_frame:
             return event
-        frame = self._whole(dict(chunk))
+        frame = self._filter_complete_fields(dict(chunk))
         if frame == chunk:
             self._clean_frame = chunk
         if output == text and frame == chunk:
@@ -147,7 +147,7 @@ class NativeFilter(StreamFilter):
     def _chunk(self, chunk: Json) -> Iterator[Json]:
         """Filters a chat completion chunk. Buffered text is sent with the finish reason."""
         choices = [self._choice(choice) for choice in chunk.pop("choices", None) or ()]
-        yield {**self._whole(chunk), "choices": choices}
+        yield {**self._filter_complete_fields(chunk), "choices": choices}
 
     def _choice(self, choice: Json) -> Json:
         index = choice.get("index") or 0
@@ -155,11 +155,11 @@ class NativeFilter(StreamFilter):
             text = self._feed((index, "content"), choice.pop("text") or "")
             if choice.get("finish_reason"):
                 text += self._end((index, "content"))
-            return {**self._whole(choice), "text": text}
+            return {**self._filter_complete_fields(choice), "text": text}
         raw_delta = choice.pop("delta", None) or {}
         delta = self._unread({n: v for n, v in raw_delta.items() if n not in _CHAT_FRAME})
         if "role" in raw_delta:
-            delta |= self._whole({"role": raw_delta["role"]})
+            delta |= self._filter_complete_fields({"role": raw_delta["role"]})
         for name in _CHAT_TEXT_FIELDS:
             if name in raw_delta:
                 delta[name] = self._content(raw_delta[name], (index, name))
@@ -171,7 +171,7 @@ class NativeFilter(StreamFilter):
             self._finish(index, delta, calls)
         if calls:
             delta["tool_calls"] = [call for call in calls if call]
-        return {**self._whole(choice), "delta": delta}
+        return {**self._filter_complete_fields(choice), "delta": delta}
 
     def _finish(self, index: int, delta: Json, calls: list[Json]) -> None:
         """Appends a choice's buffered text to its final delta."""
@@ -235,7 +235,10 @@ class NativeFilter(StreamFilter):
     def _filter_field(self, data: Json, name: str, key: _Key, json: bool = False) -> Json:
         """Filters an object whose ``name`` field holds a chunk of streamed text."""
         rest = {field: value for field, value in data.items() if field != name}
-        return {**self._whole(rest), name: self._feed(key, data.get(name) or "", json)}
+        return {
+            **self._filter_complete_fields(rest),
+            name: self._feed(key, data.get(name) or "", json),
+        }
 
     def _call(self, index: int, call: Json) -> Json:
         function = call.get("function")
@@ -243,14 +246,17 @@ class NativeFilter(StreamFilter):
             return self._unread(call)
         key = index, "call", call.get("index") or 0
         rest = {name: value for name, value in call.items() if name != "function"}
-        return {**self._whole(rest), "function": self._filter_function(function, key)}
+        return {
+            **self._filter_complete_fields(rest),
+            "function": self._filter_function(function, key),
+        }
 
     def _filter_function(self, function: Json, key: _Key) -> Json:
         """Filters a function call delta: a chunk of arguments and, if present, the name."""
         if isinstance(function.get("name"), str):
             self._visitor.name(function["name"], "answer")
         if not isinstance(function.get("arguments"), str):
-            return self._whole(dict(function))
+            return self._filter_complete_fields(dict(function))
         return self._filter_field(function, "arguments", key, json=True)
 
     def _filter_message_event(self, event: Json) -> Iterator[Json]:
@@ -259,7 +265,10 @@ class NativeFilter(StreamFilter):
         delta = event.get("delta") or {}
         if kind == "content_block_delta" and delta.get("type") not in _SELF_CONTAINED_DELTAS:
             del event["delta"]
-            yield {**self._whole(event), "delta": self._filter_block_delta(index, delta)}
+            yield {
+                **self._filter_complete_fields(event),
+                "delta": self._filter_block_delta(index, delta),
+            }
             return
         ends_block = kind == "content_block_stop" or delta.get("type") == "signature_delta"
         for key in list(self._channels):
@@ -268,7 +277,7 @@ class NativeFilter(StreamFilter):
                 if rest:
                     last = {"type": key[1], key[2]: rest}
                     yield {"type": "content_block_delta", "index": key[0], "delta": last}
-        yield self._whole(event)
+        yield self._filter_complete_fields(event)
 
     def _filter_block_delta(self, index: int | None, delta: Json) -> Json:
         """Filters a block delta. For unknown types, every string is treated as streamed text."""
@@ -291,17 +300,21 @@ class NativeFilter(StreamFilter):
         if suffix == "delta" and isinstance(event.get("delta"), str):
             output = self._feed(key, event.pop("delta"), json="arguments" in prefix)
             self._latest[key] = event
-            yield self._numbered({**self._whole(event), "delta": output})
+            yield self._numbered({**self._filter_complete_fields(event), "delta": output})
             return
         number = event.get("sequence_number")
         for open_key in list(self._channels):
             if open_key == key or kind in _FINAL_EVENTS:
                 rest, latest = self._end(open_key), self._latest.pop(open_key)
                 if rest:
-                    latest = {**self._whole(latest), "delta": rest, "sequence_number": number}
+                    latest = {
+                        **self._filter_complete_fields(latest),
+                        "delta": rest,
+                        "sequence_number": number,
+                    }
                     yield self._numbered(latest)
                     self._added += 1
-        yield self._numbered(self._whole(event))
+        yield self._numbered(self._filter_complete_fields(event))
 
     def _numbered(self, event: Json) -> Json:
         """Shifts an event's sequence number to account for inserted events."""
@@ -325,7 +338,7 @@ class NativeFilter(StreamFilter):
             self._words.append(_to_delta(key, text))
         return text
 
-    def _whole(self, data: Json) -> Json:
+    def _filter_complete_fields(self, data: Json) -> Json:
         """Applies the policy to fields that are not split across chunks.
 
         These fields usually repeat in every chunk, so the result is cached.
@@ -341,7 +354,7 @@ class NativeFilter(StreamFilter):
     def _unread(self, data: Json) -> Json:
         """Passes or drops unscannable fields, according to the policy's ``unread`` setting."""
         if not data or self._guard.policy.unread == "pass":
-            return self._whole(data)
+            return self._filter_complete_fields(data)
         self._report.unread["stream event"] += 1
         return {name: value for name, value in data.items() if isinstance(value, (int, float))}
 

@@ -65,7 +65,7 @@ QA29 RO24 RS22 SA24 SC31 SE24 SI19 SK24 SM27 TN24 TR26 UA29 VA22 VG24 XK20
 _IBANS = frozenset(_IBAN_LENGTHS.split())
 
 
-def luhn(text: str) -> bool:
+def has_valid_luhn_checksum(text: str) -> bool:
     """Validates a payment card number's Luhn checksum (ISO/IEC 7812)."""
     digits = [int(c) for c in reversed(text) if c.isdigit()]
     doubled = [d * 2 - 9 if d > 4 else d * 2 for d in digits[1::2]]
@@ -76,7 +76,7 @@ def is_valid_card(text: str) -> bool:
     """Validates a card number's issuer prefix, length and Luhn checksum."""
     digits = "".join(c for c in text if c.isdigit())
     lengths = next((n for prefix, n in _CARD_LENGTHS if re.match(prefix, digits)), ())
-    return len(digits) in lengths and luhn(digits)
+    return len(digits) in lengths and has_valid_luhn_checksum(digits)
 
 
 def is_valid_iban(text: str) -> bool:
@@ -93,7 +93,7 @@ def is_valid_ssn(text: str) -> bool:
     return area not in ("000", "666") and area < "900" and group != "00" and serial != "0000"
 
 
-def ip_address(text: str) -> bool:
+def is_personal_ip_address(text: str) -> bool:
     """Checks whether a string is an IP address that could identify a person."""
     try:
         ip = ipaddress.ip_address(text)
@@ -116,8 +116,8 @@ PATTERNS = {
     "iban": Pattern("IBAN", _IBAN, "", is_valid_iban, grouped=True),
     "ssn": Pattern("SSN", _SSN, "", is_valid_ssn),
     "phone": Pattern("PHONE", _PHONE, "", is_valid_phone, grouped=True),
-    "ip": Pattern("IP", _IPV4, ".", ip_address),
-    "ipv6": Pattern("IP", _IPV6, ":", ip_address),
+    "ip": Pattern("IP", _IPV4, ".", is_personal_ip_address),
+    "ipv6": Pattern("IP", _IPV6, ":", is_personal_ip_address),
 }
 KINDS = ("card", "email", "iban", "ip", "phone", "ssn")
 

@@ -81,7 +81,7 @@ class Vault:
             start = text.find(PLACEHOLDER_PREFIX[0], start + 1)
         return len(text)
 
-    def binding(self) -> tuple[tuple[str, str], ...]:
+    def placeholder_pairs(self) -> tuple[tuple[str, str], ...]:
         """Returns the (placeholder, value) pairs, for use in cache keys."""
         return tuple(self._values.items())
 

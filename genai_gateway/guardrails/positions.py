@@ -30,7 +30,7 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.guardrails.schema_words import EFFORTS
 
-JsonChange = Callable[[str], str]
+JsonTransform = Callable[[str], str]
 _T = TypeVar("_T")
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 # The number of trailing characters retained to detect findings that span two text parts.
@@ -122,7 +122,7 @@ def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
     return replace(value, **changes) if changes else value  # type: ignore[type-var]
 
 
-def walk_json(value: Any, transform: JsonChange) -> Any:
+def walk_json(value: Any, transform: JsonTransform) -> Any:
     """Applies ``transform`` recursively to every string, key and number in a JSON value.
 
     For a number, the integer part is passed as a string. If it comes back unchanged, the original
@@ -141,7 +141,7 @@ def walk_json(value: Any, transform: JsonChange) -> Any:
     return value
 
 
-def change_json_text(text: str, transform: JsonChange) -> str:
+def transform_json_text(text: str, transform: JsonTransform) -> str:
     """Applies ``transform`` to the values in a JSON string, or to the whole string if not JSON.
 
     The original formatting is preserved if nothing changes. JSON with duplicate keys is always
@@ -202,7 +202,7 @@ def _visit_part(part: Part, path: str, visitor: Visitor) -> Part:
         return ToolCall(
             visitor.name(part.id, f"{path}.tool.id"),
             visitor.name(part.name, f"{path}.tool.name"),
-            change_json_text(part.arguments, transform),
+            transform_json_text(part.arguments, transform),
             _visit_extra(part.extra, path, visitor),
         )
     if isinstance(part, ToolResult):
@@ -284,5 +284,5 @@ def _visit_extra(extra: Extra, path: str, visitor: Visitor) -> Extra:
     return walk_json(dict(extra), _bind_path(visitor, f"{path}.extra")) if extra else extra
 
 
-def _bind_path(visitor: Visitor, path: str) -> JsonChange:
+def _bind_path(visitor: Visitor, path: str) -> JsonTransform:
     return lambda text: visitor.text(text, path)

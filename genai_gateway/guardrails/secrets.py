@@ -7,7 +7,7 @@ import string
 
 from tondo.genai_gateway.guardrails.detector import Pattern, PatternDetector
 
-_NOT_BEFORE = r"(?<![A-Za-z0-9])"
+_WORD_START = r"(?<![A-Za-z0-9])"
 # The characters before the @ of a URL. Quotes end it: in JSON, the next value may have an @ too.
 _USER = r"[^\s:@/\"'\\<>{}]"
 _AWS = ("AKIA", "ASIA", "AROA", "AIDA")
@@ -56,12 +56,14 @@ _OPEN_TAIL = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")
 
 
 _SECRET_PREFIXES = sorted({mark for _, mark, _ in _SECRET_FORMATS})
-_ANY_MARK = re.compile("|".join(map(re.escape, _SECRET_PREFIXES)))
-_MARK_PREFIXES = {mark[:n] for mark in _SECRET_PREFIXES for n in range(1, len(mark))}
-_PARTIAL_MARK = re.compile(rf"(?:{'|'.join(map(re.escape, sorted(_MARK_PREFIXES)))})\Z")
+_ANY_PREFIX = re.compile("|".join(map(re.escape, _SECRET_PREFIXES)))
+_PARTIAL_PREFIXES = {mark[:n] for mark in _SECRET_PREFIXES for n in range(1, len(mark))}
+_TRAILING_PARTIAL_PREFIX = re.compile(
+    rf"(?:{'|'.join(map(re.escape, sorted(_PARTIAL_PREFIXES)))})\Z"
+)
 # Every mark has one of these characters, after letters only. A text without them can at most end
 # with the beginning of a mark.
-_MARK_CHARACTERS = re.compile(r"[AJS_:\-]")
+_PREFIX_CHARACTERS = re.compile(r"[AJS_:\-]")
 _ALNUM = string.ascii_letters + string.digits
 
 
@@ -75,17 +77,17 @@ class SecretsDetector(PatternDetector):
     def open_from(self, text: str) -> int:
         start = super().open_from(text)
         tail = text[start:]
-        has_partial_prefix = _PARTIAL_MARK.search(tail) is not None
-        return start if has_partial_prefix or _ANY_MARK.search(tail) else len(text)
+        has_partial_prefix = _TRAILING_PARTIAL_PREFIX.search(tail) is not None
+        return start if has_partial_prefix or _ANY_PREFIX.search(tail) else len(text)
 
     def is_innocent(self, text: str) -> bool:
-        if _MARK_CHARACTERS.search(text):
+        if _PREFIX_CHARACTERS.search(text):
             return False
-        return text[len(text.rstrip(_ALNUM)) :] not in _MARK_PREFIXES
+        return text[len(text.rstrip(_ALNUM)) :] not in _PARTIAL_PREFIXES
 
 
 def _compile(prefix: str, expression: str) -> re.Pattern[str]:
-    return re.compile((_NOT_BEFORE if prefix[0] not in "-:" else "") + expression)
+    return re.compile((_WORD_START if prefix[0] not in "-:" else "") + expression)
 
 
 def secrets_detector() -> SecretsDetector:

@@ -95,7 +95,7 @@ class Allowance:
         reservation.settled = True
         for meter, window, need in reservation.held:
             charge = spent[meter.unit]
-            self._block(meter, window).left += need - charge
+            self._get_block(meter, window).left += need - charge
             self._spent[meter.account, meter.unit, window] += charge
         self._opened.pop(reservation.request, None)
         self._closed.append(reservation.request)
@@ -114,7 +114,7 @@ class Allowance:
     async def flush(self) -> None:
         """Sends pending usage to the ledger. A failed batch is retried on the next call."""
         if self._pending_batch is None:
-            self._pending_batch = self._batch()
+            self._pending_batch = self._build_batch()
         if self._pending_batch is None:
             return
         await self._ledger.report(self._replica, self._pending_batch)
@@ -132,7 +132,7 @@ class Allowance:
         """Returns the quota block for each requested amount, or None if any is insufficient."""
         blocks = []
         for meter, window, need in amounts:
-            block = self._block(meter, window)
+            block = self._get_block(meter, window)
             if block.lacks(need):
                 return None
             blocks.append(block)
@@ -142,12 +142,12 @@ class Allowance:
         insufficient = [
             (meter, window, need)
             for meter, window, need in amounts
-            if self._block(meter, window).lacks(need)
+            if self._get_block(meter, window).lacks(need)
         ]
         requests = [
             BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, need)))
             for meter, window, need in insufficient
-            for shortfall in [need - self._block(meter, window).left]
+            for shortfall in [need - self._get_block(meter, window).left]
         ]
         if not requests:
             return
@@ -157,7 +157,9 @@ class Allowance:
             raise Unavailable("the usage ledger cannot be reached", "Try again shortly.")
         for (meter, window, need), grant in zip(insufficient, grants, strict=True):
             if not grant.amount:
-                raise limit_error(meter, need, self._block(meter, window).left + grant.left, now)
+                raise limit_error(
+                    meter, need, self._get_block(meter, window).left + grant.left, now
+                )
 
     async def _request_grants(self, requests: list[BlockRequest], now: int) -> list[Grant] | None:
         """Requests more quota from the ledger. Returns the grants, or None if it is down."""
@@ -168,19 +170,19 @@ class Allowance:
             _log.error("the usage ledger cannot be reached: %s", error)
             return None
         for request, grant in zip(requests, grants, strict=True):
-            block = self._block(request.meter, request.window)
+            block = self._get_block(request.meter, request.window)
             block.left += grant.amount
             block.used = now
         return grants
 
-    def _block(self, meter: Meter, window: int) -> _Block:
+    def _get_block(self, meter: Meter, window: int) -> _Block:
         key = meter.account, meter.unit, window
         block = self._blocks.get(key)
         if block is None:
             block = self._blocks[key] = _Block()
         return block
 
-    def _batch(self) -> Batch | None:
+    def _build_batch(self) -> Batch | None:
         now = self._clock.now()
         returned = self._release_idle(now)
         # Most requests finish before the next report, and need no lines.

@@ -102,7 +102,7 @@ class MeteringLayer:
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
         """
-        needs = self._needs(exchange.route, self._get_meters(exchange.caller), request)
+        needs = self._required_quota(exchange.route, self._get_meters(exchange.caller), request)
         charge = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs), request)
         result = await bill.charge_failures(compute())
@@ -137,7 +137,7 @@ class MeteringLayer:
         if meters and request.max_tokens is None:
             bound = exchange.route.max_output_tokens
             request = exchange.request = replace(request, max_tokens=bound)
-        return self._needs(exchange.route, meters, request)
+        return self._required_quota(exchange.route, meters, request)
 
     def _get_meters(self, caller: Caller) -> tuple[Meter, ...]:
         meters = self._meters.get(caller)
@@ -152,7 +152,7 @@ class MeteringLayer:
             meters = self._meters[caller] = tuple(active)
         return meters
 
-    def _needs(
+    def _required_quota(
         self, route: Route, meters: tuple[Meter, ...], request: ChatRequest | EmbeddingRequest
     ) -> dict[Meter, int]:
         if not meters:

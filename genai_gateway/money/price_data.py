@@ -9,7 +9,7 @@ from typing import Any
 
 from genai_prices.data_snapshot import get_snapshot
 
-from tondo.genai_gateway.money.prices import Price, price_of, to_nano_usd_per_token
+from tondo.genai_gateway.money.prices import Price, build_price, to_nano_usd_per_token
 
 _FIELDS = {
     "input": "input_mtok",
@@ -75,7 +75,7 @@ def _price_at(tokens: int, by_kind: Mapping[str, Any], prices: Any) -> Price:
         round(_tier_rate(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
         for name in ("requests_kcount", "web_searches_kcount")
     )
-    return price_of(rates, request, search)
+    return build_price(rates, request, search)
 
 
 def _tiers(value: Any) -> list[Any]:

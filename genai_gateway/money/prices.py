@@ -94,10 +94,10 @@ def read_price(fields: Fields) -> Price:
             raise fields.missing(f"{name}_usd_per_million")
     request, search = fields.number("usd_per_request"), fields.number("usd_per_search")
     fields.done()
-    return price_of(prices, round((request or 0) * USD), round((search or 0) * USD))
+    return build_price(prices, round((request or 0) * USD), round((search or 0) * USD))
 
 
-def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
+def build_price(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
     """Builds a Price from nano-dollar rates by token type. Omitted types use the base rate."""
     input_rate = prices["input"]
     rates = {"cached": input_rate, "cache_written": input_rate, **prices}

@@ -133,13 +133,15 @@ class StoredPrompts:
             return PromptCall(fill({}), template.label)
 
         async def complete() -> ChatRequest:
-            row = await self._look_up(lookup, variables)
+            row = await self._fetch_features(lookup, variables)
             features = {n: row.get(ref.replace(":", "__")) for n, ref in missing.items()}
             return fill({name: value for name, value in features.items() if value is not None})
 
         return PromptCall(fill({}, deferred=missing), template.label, complete)
 
-    async def _look_up(self, lookup: Lookup, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _fetch_features(
+        self, lookup: Lookup, variables: Mapping[str, Any]
+    ) -> Mapping[str, Any]:
         if self._features is None:
             raise BadRequest(
                 "the gateway has no feature store configured",

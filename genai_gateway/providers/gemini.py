@@ -169,7 +169,7 @@ class _ContentWriter:
 
     def parts(self, parts: tuple[Part, ...]) -> list[Json]:
         """Converts message parts to Gemini's format, omitting reasoning."""
-        return [data for part in parts if (data := self._part(part)) is not None]
+        return [data for part in parts if (data := self._encode_part(part)) is not None]
 
     def _sort_results(self, parts: tuple[Part, ...]) -> tuple[Part, ...]:
         """Sorts tool results into call order, because some models match them by position."""
@@ -179,7 +179,7 @@ class _ContentWriter:
         ordered = iter(sorted(results, key=lambda r: self._calls.get(r.call_id, (0, ""))[0]))
         return tuple(next(ordered) if isinstance(part, ToolResult) else part for part in parts)
 
-    def _part(self, part: Part) -> Json | None:
+    def _encode_part(self, part: Part) -> Json | None:
         if isinstance(part, Text):
             self._field_filter.extra(strip_citations(part.extra))
             return {"text": part.text}
@@ -196,13 +196,13 @@ class _ContentWriter:
                 "thoughtSignature": thought_signature(part) or _PLACEHOLDER_SIGNATURE,
             }
         if isinstance(part, ToolResult):
-            return self._result(part)
+            return self._encode_tool_result(part)
         if isinstance(part, Media):
-            return self._media(part)
+            return self._encode_media(part)
         self._field_filter.opaque(part)
         return None
 
-    def _result(self, result: ToolResult) -> Json:
+    def _encode_tool_result(self, result: ToolResult) -> Json:
         _, name = self._calls.get(result.call_id, (0, ""))
         if not name:
             raise CannotTranslate(
@@ -215,7 +215,7 @@ class _ContentWriter:
         response = {"error": text} if result.failed else {"result": text}
         return {"functionResponse": {"id": result.call_id, "name": name, "response": response}}
 
-    def _media(self, media: Media) -> Json:
+    def _encode_media(self, media: Media) -> Json:
         if not media.data:
             raise self._field_filter.unsupported(f"{media.kind} by URL")
         rest = dict(media.extra)

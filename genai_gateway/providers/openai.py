@@ -139,21 +139,21 @@ class OpenAIAdapter(Adapter):
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         if request.schema == OPENAI_COMPLETIONS and request.document:
-            return self._completion(request, model)
-        return self._chat(request, model)
+            return self._build_completion_call(request, model)
+        return self._build_chat_call(request, model)
 
-    def _completion(self, request: ChatRequest, model: str) -> Call:
+    def _build_completion_call(self, request: ChatRequest, model: str) -> Call:
         """Builds a completion call, with a fallback for chat-only servers and models."""
         limit = {} if request.max_tokens is None else {"max_tokens": request.max_tokens}
         document = {**request.document, "model": model, **limit}
         if request.stream:
             options = document.get("stream_options") or {}
             document["stream_options"] = {**options, "include_usage": True}
-        fallback = self._chat(request, model) if not request.extra else None
+        fallback = self._build_chat_call(request, model) if not request.extra else None
         path = self._address("/completions", model)
         return Call(path, document, schema=OPENAI_COMPLETIONS, instead=fallback)
 
-    def _chat(self, request: ChatRequest, model: str) -> Call:
+    def _build_chat_call(self, request: ChatRequest, model: str) -> Call:
         path = self._address("/chat/completions", model)
         document = passthrough_body(request, OPENAI_CHAT, self._is_foreign)
         if document is not None:
@@ -553,7 +553,7 @@ class OpenAIReader(StreamReader):
         if delta.get("refusal"):
             yield RefusalDelta(delta["refusal"], choice_index)
         for call in delta.get("tool_calls") or ():
-            yield from self._tool(call, choice_index)
+            yield from self._parse_tool_delta(call, choice_index)
         pages = tuple(parse_citations(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
         if pages:
             yield Cited(pages, choice_index)
@@ -561,7 +561,7 @@ class OpenAIReader(StreamReader):
         if unknown:
             yield Unknown(OPENAI_CHAT, unknown, choice_index)
 
-    def _tool(self, call: Json, choice_index: int) -> Iterator[Event]:
+    def _parse_tool_delta(self, call: Json, choice_index: int) -> Iterator[Event]:
         key = choice_index, call.get("index") or 0
         function: dict[str, Any] = call.get("function") or {}
         index, latest_id = self._tools.get(key, (0, ""))

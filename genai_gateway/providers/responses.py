@@ -296,7 +296,7 @@ class ResponsesReader(StreamReader):
 
     def _other_events(self, kind: str, body: Json) -> Iterator[Event]:
         if kind == "response.output_item.added":
-            yield from self._item(body)
+            yield from self._on_item_added(body)
         elif kind == "response.output_item.done":
             if not _is_streamed(body["item"]):
                 yield Unknown(OPENAI_RESPONSES, body["item"])
@@ -314,7 +314,7 @@ class ResponsesReader(StreamReader):
         elif kind in ("response.completed", "response.incomplete"):
             yield from self._end(body["response"])
 
-    def _item(self, body: Json) -> Iterator[Event]:
+    def _on_item_added(self, body: Json) -> Iterator[Event]:
         item = body["item"]
         if item["type"] == "function_call":
             tool_index = self._tools[_item_key(body)] = len(self._tools)

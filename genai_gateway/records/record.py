@@ -19,7 +19,13 @@ from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.keys import Caller
 
 _MAX_TRACE_LENGTH = 64
-ANSWERED, REFUSED, LIMITED, FAILED, LEFT = "answered", "refused", "limited", "failed", "left"
+ANSWERED, REFUSED, LIMITED, FAILED, DISCONNECTED = (
+    "answered",
+    "refused",
+    "limited",
+    "failed",
+    "left",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,5 +242,5 @@ def _classify_outcome(error: BaseException | None) -> str:
     if isinstance(error, (Limited, OutOfBudget)):
         return LIMITED
     if isinstance(error, (asyncio.CancelledError, GeneratorExit)):
-        return LEFT
+        return DISCONNECTED
     return FAILED

@@ -317,13 +317,13 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
         data[THINKING_BLOCKS] = thinking_blocks
     if calls:
         data["tool_calls"] = calls
-    annotations = [page.chat_annotation() for page in _cited_pages(parts)]
+    annotations = [page.chat_annotation() for page in _collect_citations(parts)]
     if annotations:
         data["annotations"] = annotations
     return data
 
 
-def _cited_pages(parts: tuple[Part, ...]) -> Iterator[WebCitation]:
+def _collect_citations(parts: tuple[Part, ...]) -> Iterator[WebCitation]:
     """Yields the web citations, with offsets relative to the concatenated text."""
     length = 0
     for part in parts:

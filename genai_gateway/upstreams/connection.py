@@ -76,7 +76,7 @@ class HttpUpstream:
         idle = self._idle.get(origin)
         while idle:
             connection = idle.pop()
-            if connection.usable():
+            if connection.is_usable():
                 return connection
             connection.abort()
         return None
@@ -84,7 +84,7 @@ class HttpUpstream:
     async def _connect(self, origin: _Origin) -> _Connection:
         scheme, host, port = origin
         loop = asyncio.get_running_loop()
-        context = self._context() if scheme == "https" else None
+        context = self._get_ssl_context() if scheme == "https" else None
         name = host if context else None
         failure: Exception = OSError("no IP address found for the host")
         try:
@@ -108,7 +108,7 @@ class HttpUpstream:
         reason = getattr(failure, "strerror", None) or type(failure).__name__
         raise UpstreamFailed(f"no connection to the upstream: {reason}")
 
-    def _context(self) -> ssl.SSLContext:
+    def _get_ssl_context(self) -> ssl.SSLContext:
         if self._tls is None:
             self._tls = ssl.create_default_context()
         return self._tls
@@ -119,7 +119,7 @@ class HttpUpstream:
             return
         idle = self._idle.setdefault(connection.origin, [])
         # The first one has been idle longest. Dropping it shrinks the pool after a burst.
-        if idle and not idle[0].usable():
+        if idle and not idle[0].is_usable():
             idle.pop(0).abort()
         idle.append(connection)
 
@@ -186,7 +186,7 @@ class _Connection(asyncio.Protocol):
         assert self._transport is not None
         self._transport.write(request)
 
-    def usable(self) -> bool:
+    def is_usable(self) -> bool:
         """Returns whether the connection is open and within its idle timeout."""
         return self._is_open() and self._loop.time() - self._idle_since < _IDLE_S
 

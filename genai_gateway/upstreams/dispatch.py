@@ -35,14 +35,14 @@ from tondo.genai_gateway.providers.failures import TOO_LONG
 from tondo.genai_gateway.upstreams.backend import Backend, Turn
 from tondo.genai_gateway.upstreams.deadline import Deadline, IdleTimeout
 from tondo.genai_gateway.upstreams.emptiness import (
-    EMPTY,
+    EMPTY_RESPONSE_MESSAGE,
     check_response_not_empty,
     check_stream_start,
 )
 from tondo.genai_gateway.upstreams.routing import (
-    Health,
     Route,
     Target,
+    TargetHealth,
     eligible_targets,
     order_targets,
 )
@@ -77,7 +77,7 @@ class Dispatch:
         self._backends = backends
         self._clock = clock
         self._rng = random.Random()
-        self._health = Health(clock)
+        self._health = TargetHealth(clock)
 
     async def __call__(self, exchange: Exchange) -> Reply:
         """Returns the first successful response. Raises UpstreamFailed or CannotTranslate."""
@@ -348,7 +348,7 @@ async def _read_until_first_token(
             head += events
             if any(map(_is_content_or_finish, events)) or loop.time() >= relay_at:
                 return head
-    raise UpstreamFailed(EMPTY)
+    raise UpstreamFailed(EMPTY_RESPONSE_MESSAGE)
 
 
 def _is_content_or_finish(event: Event) -> bool:
@@ -397,7 +397,7 @@ class _RelayStream:
         try:
             return await self._first.next(self._stream)
         except StopAsyncIteration:
-            raise UpstreamFailed(EMPTY) from None
+            raise UpstreamFailed(EMPTY_RESPONSE_MESSAGE) from None
 
     def _handle_start(self, events: list[Event]) -> list[Event]:
         if any(map(_is_content_or_finish, events)):

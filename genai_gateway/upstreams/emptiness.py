@@ -15,7 +15,7 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.errors import UnreadableAnswer, UpstreamDetails
 from tondo.genai_gateway.events import CONTENT, Event, Finished
 
-EMPTY = "the upstream's response is empty"
+EMPTY_RESPONSE_MESSAGE = "the upstream's response is empty"
 # Stop reasons chosen by the model. A limit or a filter can legitimately leave a response empty.
 _NATURAL_STOP_REASONS: frozenset[StopReason] = frozenset({"stop", "tools", "other"})
 
@@ -33,7 +33,7 @@ def check_response_not_empty(answer: Answer, request: ChatRequest) -> None:
             return
     if _requires_content(request):
         details = UpstreamDetails(usage=answer.usage)
-        raise UnreadableAnswer(EMPTY, retryable=True, details=details)
+        raise UnreadableAnswer(EMPTY_RESPONSE_MESSAGE, retryable=True, details=details)
 
 
 def check_stream_start(events: Iterable[Event], request: ChatRequest) -> None:
@@ -46,7 +46,7 @@ def check_stream_start(events: Iterable[Event], request: ChatRequest) -> None:
             isinstance(event, Finished) and event.stop in _NATURAL_STOP_REASONS
         )
     if has_finished and _requires_content(request):
-        raise UnreadableAnswer(EMPTY, retryable=True)
+        raise UnreadableAnswer(EMPTY_RESPONSE_MESSAGE, retryable=True)
 
 
 def _requires_content(request: ChatRequest) -> bool:

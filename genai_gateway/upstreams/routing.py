@@ -94,7 +94,7 @@ class _TargetState:
 
 
 @dataclass(slots=True)
-class Health:
+class TargetHealth:
     """A circuit breaker that puts failing targets into cooldown.
 
     A new cooldown never shortens one that is already in effect.
@@ -129,7 +129,9 @@ class Health:
         return state.until if state and state.until > self.clock.now() else 0
 
 
-def order_targets(targets: Sequence[Target], health: Health, rng: random.Random) -> list[Target]:
+def order_targets(
+    targets: Sequence[Target], health: TargetHealth, rng: random.Random
+) -> list[Target]:
     """Returns the targets in the order in which to try them.
 
     Targets are sorted by priority, with ties broken by a weighted shuffle. Targets in cooldown come

@@ -15,11 +15,11 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.system.request_caller import CALLER
 from tondo.serving.admission.lane import Lane, Outcomes
-from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, rank_of
+from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, priority_rank
 from tondo.serving.capacity.busy import BUSY
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import OverItsShare, Overloaded
-from tondo.serving.inputs.body import MAX_BODY, too_large
+from tondo.serving.inputs.body import MAX_BODY, body_too_large_error
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.access import subject_of
@@ -285,7 +285,7 @@ class Admission:
     ) -> None:
         """Rejects a request that is too large, exceeds capacity or would miss its deadline."""
         if length > MAX_BODY:
-            raise too_large(length)
+            raise body_too_large_error(length)
         if lane.busy >= _MAX_PER_MODEL:
             what = f"{lane.busy} requests for {lane.name} are already in flight"
             raise _with_retry_after(OverItsShare(what, _RETRY_HINT), waiting)
@@ -309,7 +309,7 @@ class Admission:
     def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
         """Returns the next request's rank. Raises Overloaded if that rank is being shed."""
         shedding, long_shedding = self.shedding, self.shedding_beside
-        rank = rank_of(lane.tier, lane.is_over(1 / max(len(self._active), 1), now))
+        rank = priority_rank(lane.tier, lane.is_over(1 / max(len(self._active), 1), now))
         is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANKS - rank) // RANKS
         if is_full:
             shedding.close(rank, now)

@@ -54,7 +54,7 @@ _INTERVAL = 100 * MILLISECOND
 _REOPEN_INTERVAL = 250 * MILLISECOND
 
 
-def rank_of(tier: int, is_over_share: bool) -> int:
+def priority_rank(tier: int, is_over_share: bool) -> int:
     """Returns a request's priority rank. Rank 0 is shed last."""
     return 2 * (tier - 1) + is_over_share
 

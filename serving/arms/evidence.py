@@ -73,7 +73,7 @@ class Evidence:
             tally.degraded += 1
         if self._late_us and perf_counter_ns() - started > self._late_us * 1_000:
             tally.late += 1
-        if not is_complete(response):
+        if not has_finite_predictions(response):
             tally.fail("the model predicts NaN or infinity")
         return response
 
@@ -104,7 +104,7 @@ def _is_number(score: object) -> bool:
     return isinstance(score, float) and isfinite(score)
 
 
-def is_complete(answer: JsonAnswer) -> bool:
+def has_finite_predictions(answer: JsonAnswer) -> bool:
     """Whether all scalar predictions in a response are finite."""
     return all(isfinite(each) for each in answer["predictions"] if isinstance(each, float))
 

@@ -10,7 +10,7 @@ from time import perf_counter_ns
 from typing import Any
 
 from tondo.features.errors import DeadlinePassed
-from tondo.serving.arms.evidence import Evidence, JsonAnswer, is_complete
+from tondo.serving.arms.evidence import Evidence, JsonAnswer, has_finite_predictions
 from tondo.serving.arms.split import CURRENT, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
@@ -22,7 +22,7 @@ Under load a request takes longer, and so does the pause.
 """
 
 
-class Shadows:
+class ShadowWorker:
     """The worker thread shared by all shadow models in a replica."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class Shadows:
 class ShadowThrottle:
     """Rate-limits one shadow. Multiple shadows split the time budget equally."""
 
-    def __init__(self, shadows: Shadows) -> None:
+    def __init__(self, shadows: ShadowWorker) -> None:
         self._shadows = shadows
         self._is_busy = False
         self._free_at = 0
@@ -72,7 +72,7 @@ Load = Callable[[DesiredModel], object]
 class Trial:
     """A traffic split that has been active since ``since`` (UTC µs)."""
 
-    def __init__(self, split: Split, shadows: Shadows, load: Load, since: int) -> None:
+    def __init__(self, split: Split, shadows: ShadowWorker, load: Load, since: int) -> None:
         self.split = split
         self._since = since
         self._load = load
@@ -93,7 +93,7 @@ class Trial:
         if arm != CURRENT:
             try:
                 response = self._call_arm(arm, ask)
-                if is_complete(response):
+                if has_finite_predictions(response):
                     return response
             except NeedsThread:
                 raise

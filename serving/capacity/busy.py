@@ -81,11 +81,11 @@ def _socket_wait_ms(connection: Any) -> int:
     return int(idle_ms)
 
 
-Times = Sequence[int]
+LoadSample = Sequence[int]
 """A load sample in ns: (wall time, CPU time, time serving requests, rejected work)."""
 
 
-def utilization(before: Times, after: Times) -> float:
+def utilization(before: LoadSample, after: LoadSample) -> float:
     """Returns a process's utilization between two samples.
 
     Busy time is the greater of CPU time and time spent serving requests (including store waits),
@@ -97,7 +97,7 @@ def utilization(before: Times, after: Times) -> float:
     return (max(cpu_ns, serving_ns) + rejected_ns) / elapsed_ns if elapsed_ns > 0 else 0.0
 
 
-def times() -> Times:
+def sample_load() -> LoadSample:
     """Returns a load sample for this process."""
     return perf_counter_ns(), process_time_ns(), BUSY.answering, BUSY.refused
 
@@ -105,7 +105,7 @@ def times() -> Times:
 class UtilizationMeter:
     """Measures process utilization between calls. Each caller needs its own instance."""
 
-    def __init__(self, now: Callable[[], Times] = times) -> None:
+    def __init__(self, now: Callable[[], LoadSample] = sample_load) -> None:
         self._now = now
         self._before = now()
 

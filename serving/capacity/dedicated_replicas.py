@@ -32,18 +32,18 @@ class ReplicaPlacement:
         return tier if tier in self.apart else SHARED
 
 
-EVERYWHERE = ReplicaPlacement()
+SHARED_PLACEMENT = ReplicaPlacement()
 """All replicas serve all tiers."""
 
 
-def path_of(group: ReplicaGroup) -> str:
+def tier_path_prefix(group: ReplicaGroup) -> str:
     """Returns a tier's path prefix, or an empty string for any other replica group."""
     return f"/t{group}" if group and isinstance(group, int) else ""
 
 
 DEDICATED_PREFIX = "tondo-own-"
 """The prefix of the names of Serve applications for one model."""
-LEAVING = "DELETING"
+DELETING = "DELETING"
 _READY = "RUNNING"
 _FAILED = ("DEPLOY_FAILED", "UNHEALTHY")
 _SAFE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -93,7 +93,7 @@ def supports_dedicated_replicas(model: str) -> bool:
     return _SAFE_NAME.fullmatch(model) is not None
 
 
-def route_of(model: str) -> str:
+def dedicated_route_prefix(model: str) -> str:
     """Returns the route prefix for a model's dedicated application.
 
     Ray inserts the prefix into HAProxy's configuration between ``path_beg`` and a slash, where it

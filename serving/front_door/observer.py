@@ -47,7 +47,7 @@ class Observer:
         self._probed_at = clock.now()
         self._read_fd, self.log_fd = os.pipe()
         os.set_blocking(self._read_fd, False)
-        self._capacity = _enlarge(self._read_fd)
+        self._capacity = _enlarge_pipe(self._read_fd)
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._threads = [
@@ -128,7 +128,7 @@ class Observer:
             self._is_up, self._probed_at = is_up, now
 
 
-def _enlarge(pipe: int) -> int:
+def _enlarge_pipe(pipe: int) -> int:
     """Enlarges a pipe if the system allows it, and returns its capacity in bytes."""
     capacity = 64 * 1024
     if sys.platform == "linux":

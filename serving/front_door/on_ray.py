@@ -35,7 +35,7 @@ def publish_deployed(deployed: Deployed) -> None:
 def reports() -> list[Report]:
     """Returns each proxy's latest report, including those of stopped proxies."""
     contents = (_SHARED.get(name) for name in _SHARED.names(_REPORTS))
-    return [Report.decoded(content) for content in contents if content]
+    return [Report.from_json_bytes(content) for content in contents if content]
 
 
 def remove(report: Report) -> None:
@@ -75,4 +75,4 @@ class PublishingObserver:
 
 
 def _publish(report: Report) -> None:
-    _SHARED.put(f"{_REPORTS}{report.id}", report.encoded())
+    _SHARED.put(f"{_REPORTS}{report.id}", report.to_json_bytes())

@@ -21,11 +21,11 @@ class Report:
     up: Sequence[Sequence[int]]
     counts: Mapping[str, Sequence[int]]
 
-    def encoded(self) -> bytes:
+    def to_json_bytes(self) -> bytes:
         """Serializes the report to JSON."""
         return orjson.dumps(self)
 
     @classmethod
-    def decoded(cls, content: bytes) -> Report:
+    def from_json_bytes(cls, content: bytes) -> Report:
         """Parses a report from JSON."""
         return cls(**orjson.loads(content))

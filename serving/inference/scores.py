@@ -24,7 +24,7 @@ from tondo.training.package.columns import ReadTexts, category_encoder
 INPUT = "features"
 
 
-def matrix_of(
+def build_feature_matrix(
     tensors: Mapping[str, Tensor], columns: tuple[str, ...], codes: Codes
 ) -> NDArray[np.float32]:
     """Builds a float32 matrix from a single ``features`` tensor or one tensor per column.
@@ -39,7 +39,9 @@ def matrix_of(
     return _stack_columns(_select_tensors(tensors, columns, [INPUT, *columns], hint), codes)
 
 
-def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> NDArray[np.float32]:
+def build_token_matrix(
+    tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]
+) -> NDArray[np.float32]:
     """Builds a text model's token matrix from one tensor per text column.
 
     Raises BadInput if an input is missing or unknown, or has the wrong type or length.
@@ -55,7 +57,7 @@ def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> 
     return np.hstack([texts[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
 
 
-def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArray[Any]:
+def build_custom_input(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArray[Any]:
     """Builds a custom-code model's input from one tensor per column.
 
     Raises BadInput if an input is missing or unknown, or has the wrong type or length.
@@ -209,11 +211,11 @@ def infer(
         request = read()
         tensors = request.tensors
         if model.kinds:
-            matrix = values_of(tensors, model.kinds)
+            matrix = build_custom_input(tensors, model.kinds)
         elif model.texts:
-            matrix = tokens_of(tensors, model.texts)
+            matrix = build_token_matrix(tensors, model.texts)
         else:
-            matrix = matrix_of(tensors, model.columns, model.codes)
+            matrix = build_feature_matrix(tensors, model.columns, model.codes)
         _check_conversions(tensors, model)
         scores = predictor.scores(name, model, matrix)
         return InferResult(request, name, str(model.version.version), scores, answer=model.answer)

@@ -50,7 +50,7 @@ def read_table(body: bytes) -> pa.Table:
     return table
 
 
-def request_of(shape: RequestShape, table: pa.Table) -> Request:
+def table_to_request(shape: RequestShape, table: pa.Table) -> Request:
     """Builds a request from a table with one column per entity key and request field.
 
     ``at`` in the schema's metadata is the time of the request. Raises BadInput with the name of the
@@ -72,7 +72,7 @@ def untyped_request(table: pa.Table) -> Request:
     return Request(tuple(map(Row, records, records)), _parse_request_time(table))
 
 
-def tensors_of(table: pa.Table) -> dict[str, Tensor]:
+def table_to_tensors(table: pa.Table) -> dict[str, Tensor]:
     """Converts each column to a string or numeric tensor. Numeric nulls become NaN."""
     _check_unique_columns(table)
     tensors = {}
@@ -210,16 +210,16 @@ def refuse_compressed(body: bytes) -> None:
 def _is_compressed(header: bytes) -> bool:
     """Whether a verified Arrow message header (``Message.fbs``) specifies compression."""
     message = _FlatbufferTable(header, 0)
-    kind = header[message.member(_HEADER_TYPE)]
+    kind = header[message.field_offset(_HEADER_TYPE)]
     if kind not in (_DICTIONARY, _BATCH):
         return False
-    version = message.member(_VERSION)
-    if message.member(_CUSTOM) and not (version and header[version] >= _V5):
+    version = message.field_offset(_VERSION)
+    if message.field_offset(_CUSTOM) and not (version and header[version] >= _V5):
         return True  # before version 5, custom metadata had the compression
-    batch = _FlatbufferTable(header, message.member(_HEADER))
+    batch = _FlatbufferTable(header, message.field_offset(_HEADER))
     if kind == _DICTIONARY:
-        batch = _FlatbufferTable(header, batch.member(_BATCH_OF_DICTIONARY))
-    return batch.member(_COMPRESSION) != 0
+        batch = _FlatbufferTable(header, batch.field_offset(_BATCH_OF_DICTIONARY))
+    return batch.field_offset(_COMPRESSION) != 0
 
 
 class _FlatbufferTable:
@@ -230,7 +230,7 @@ class _FlatbufferTable:
         self._start = reference + struct.unpack_from("<I", data, reference)[0]
         self._offsets = self._start - struct.unpack_from("<i", data, self._start)[0]
 
-    def member(self, number: int) -> int:
+    def field_offset(self, number: int) -> int:
         """Returns a field's byte offset, or 0 if the field is absent."""
         (size,) = struct.unpack_from("<H", self._data, self._offsets)
         position = 4 + 2 * number

@@ -45,7 +45,7 @@ def parse_json(body: bytes, format_hint: str = _FORMAT_HINT) -> object:
         raise BadInput(f"the body is not JSON: {error}", hint) from None
 
 
-def too_large(size: int) -> TooLarge:
+def body_too_large_error(size: int) -> TooLarge:
     """Returns the error for a request body that exceeds ``MAX_BODY`` bytes."""
     return TooLarge(
         f"the body is {size:,} bytes, but the limit is {MAX_BODY:,}", "Send fewer rows at a time."

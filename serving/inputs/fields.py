@@ -76,7 +76,7 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
     return values
 
 
-def are_plain(fields: Sequence[Field], rows: Sequence[Mapping[str, object]]) -> bool:
+def are_valid_as_is(fields: Sequence[Field], rows: Sequence[Mapping[str, object]]) -> bool:
     """Whether all rows are valid and need no conversion.
 
     The check runs column by column and may give false negatives.

@@ -12,7 +12,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.inputs.body import Request, Row
-from tondo.serving.inputs.fields import EPOCH, Field, are_plain, field, read_fields
+from tondo.serving.inputs.fields import EPOCH, Field, are_valid_as_is, field, read_fields
 from tondo.serving.results import ServedPosition, ServedProvenance
 
 _MIN_COLUMNAR_ROWS = 32
@@ -40,7 +40,7 @@ class RequestShape:
         """Checks the keys and request fields of every row, and merges them."""
         if len(request.rows) >= _MIN_COLUMNAR_ROWS:
             entities, fields = zip(*request.rows, strict=True)
-            if are_plain(self.keys, entities) and are_plain(self.fields, fields):
+            if are_valid_as_is(self.keys, entities) and are_valid_as_is(self.fields, fields):
                 return [*map(or_, entities, fields)]
         return [self._validate_row(row) for row in request.rows]
 

@@ -360,11 +360,11 @@ async def load_within_deadline(
         return error
     except Exception as error:
         return Unavailable(
-            f"model {desired.name!r} failed to load: {reason_of(error).splitlines()[0]}",
+            f"model {desired.name!r} failed to load: {format_error_reason(error).splitlines()[0]}",
             "Run tondo why Deployment/… for the reason.",
         )
 
 
-def reason_of(error: BaseException) -> str:
+def format_error_reason(error: BaseException) -> str:
     """Formats an error for a status message."""
     return str(error) if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"

@@ -51,7 +51,7 @@ def is_range(allowed: Sequence[Any]) -> bool:
     return len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed)
 
 
-def _with_flags(part: Mapping[str, Any]) -> Part:
+def _parse_part(part: Mapping[str, Any]) -> Part:
     """Builds a part, expanding strings such as "yes" so that they also match booleans."""
 
     def add_booleans(allowed: Sequence[Any]) -> list[Any]:
@@ -84,7 +84,7 @@ class Chain:
     @classmethod
     def of(cls, data: Mapping[str, Any]) -> Chain:
         """Builds a chain from its serialized resource."""
-        return cls(tuple(map(_with_flags, data["parts"])), data["weights"])
+        return cls(tuple(map(_parse_part, data["parts"])), data["weights"])
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.inputs.degradation import Degradation, degradation_of
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.monitoring.input_counts import Watch
+from tondo.serving.monitoring.input_counts import InputObserver
 from tondo.serving.results import AnsweringModel
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.columns import ReadTexts
@@ -65,13 +65,13 @@ class Version:
         return {"family": self.family, "version": self.version, "arm": self.arm}
 
 
-def on_arm(version: Version, arm: str) -> Version:
+def with_arm(version: Version, arm: str) -> Version:
     """Returns the version labeled with an arm. Cached, since the log batches by identity."""
-    return version if arm == version.arm else _on_other_arm(version, arm)
+    return version if arm == version.arm else _copy_with_arm(version, arm)
 
 
 @lru_cache(1_024)
-def _on_other_arm(version: Version, arm: str) -> Version:
+def _copy_with_arm(version: Version, arm: str) -> Version:
     return replace(version, arm=arm)
 
 
@@ -116,7 +116,7 @@ class LoadedModel:
     answer: Answer = PROBABILITY
     codes: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     texts: Mapping[str, ReadTexts] = field(default_factory=dict)
-    watch: Watch = _no_op_watch
+    watch: InputObserver = _no_op_watch
     prepare_many: PrepareMany | None = None
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str

@@ -18,10 +18,10 @@ from typing import Any
 
 from tondo.features.errors import is_transient
 from tondo.serving.arms.split import CURRENT, SHADOW, Split, model_of
-from tondo.serving.arms.trial import Shadows, Trial
-from tondo.serving.capacity.dedicated_replicas import EVERYWHERE, ReplicaPlacement
+from tondo.serving.arms.trial import ShadowWorker, Trial
+from tondo.serving.capacity.dedicated_replicas import SHARED_PLACEMENT, ReplicaPlacement
 from tondo.serving.inputs.policy import by_model
-from tondo.serving.models.cache import ModelCache, reason_of
+from tondo.serving.models.cache import ModelCache, format_error_reason
 from tondo.serving.models.desired import DesiredModel, DesiredState, estimated_bytes
 from tondo.serving.predictor import Loaded, OnlineFeatures, Predictor
 
@@ -86,7 +86,7 @@ class ModelSlots:
         cache: ModelCache,
         load_service: LoadService,
         foresee: Callable[[DesiredModel], None] = lambda model: None,
-        place: ReplicaPlacement = EVERYWHERE,
+        place: ReplicaPlacement = SHARED_PLACEMENT,
     ) -> None:
         self._predictor = predictor
         self._cache = cache
@@ -97,7 +97,7 @@ class ModelSlots:
         self._retrying = threading.Lock()
         self._desired = DesiredState(generation=-1)
         self._slots: Mapping[str, _Slot] = {}
-        self._shadows = Shadows()
+        self._shadows = ShadowWorker()
 
     @property
     def desired(self) -> DesiredState:
@@ -170,7 +170,7 @@ class ModelSlots:
             self._cache.load(desired).result()
         except Exception as error:
             _log.error("model refused", exc_info=error, extra={"model": desired.name})
-            return replace(slot, reason=reason_of(error), transient=is_transient(error))
+            return replace(slot, reason=format_error_reason(error), transient=is_transient(error))
         return _Slot(desired, slot.previous if is_same else old_version)
 
     def _prune_cache(
@@ -224,7 +224,7 @@ class ModelSlots:
             digest=current.digest if current else "",
             previous=previous.version if previous else None,
             ready=current is not None and current.digest == desired.digest and failure is None,
-            reason=slot.reason or warning if failure is None else reason_of(failure),
+            reason=slot.reason or warning if failure is None else format_error_reason(failure),
             loaded=model is not None,
             evidence=self._predictor.evidence(desired.name),
             generation=self._desired.generation,

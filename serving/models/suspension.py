@@ -22,7 +22,7 @@ from tondo.serving.arms.split import model_of
 from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.model import Check
 
-_LAST_5, _LAST_32 = (1 << 5) - 1, (1 << 32) - 1
+_LAST_5_MASK, _LAST_32_MASK = (1 << 5) - 1, (1 << 32) - 1
 _BAD_CALL_THRESHOLD = 16
 _CHECKS_TO_RESUME = 3
 _DEFAULT_POLICY = ServingPolicy("")
@@ -62,7 +62,7 @@ class WatchedModels:
 
     def took(self, name: str, latency_us: int) -> None:
         """Records a call's latency, and starts tracking the model if the call was too slow."""
-        if name not in self._records and latency_us >= self._late_us(name):
+        if name not in self._records and latency_us >= self._slow_threshold_us(name):
             self._get_health(name).note(is_bad=True)
 
     def _call_watched(self, record: _ModelHealth, check: Check | None, work: Callable[[], T]) -> T:
@@ -73,7 +73,7 @@ class WatchedModels:
                 f"model {name!r} is suspended: {record.reason}",
                 "The model is rechecked every second. To see the error, run: tondo logs",
             )
-        late_us, started, is_bad = self._late_us(name), perf_counter_ns(), False
+        late_us, started, is_bad = self._slow_threshold_us(name), perf_counter_ns(), False
         try:
             return work()
         except Exception as error:
@@ -93,7 +93,7 @@ class WatchedModels:
             self._policies.get(name) or self._policies.get(model_of(name), _DEFAULT_POLICY)
         ).budget_us
 
-    def _late_us(self, name: str) -> int:
+    def _slow_threshold_us(self, name: str) -> int:
         """Returns the slow-call threshold: the longer of the model and request timeouts."""
         return max(self._budget_us(name), current_deadline().left())
 
@@ -124,8 +124,10 @@ class _ModelHealth:
         The threshold is five consecutive failed or slow calls, or half of the last 32.
         """
         with self._lock:
-            bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32
-        return is_bad and (bad & _LAST_5 == _LAST_5 or bad.bit_count() >= _BAD_CALL_THRESHOLD)
+            bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32_MASK
+        return is_bad and (
+            bad & _LAST_5_MASK == _LAST_5_MASK or bad.bit_count() >= _BAD_CALL_THRESHOLD
+        )
 
     def suspend(self, reason: str) -> None:
         if not self.is_suspended:

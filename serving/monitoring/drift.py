@@ -192,7 +192,7 @@ class FeatureDrift:
     @property
     def has_shifted(self) -> bool:
         """Whether the distribution or the missing rate changed more than the thresholds."""
-        return self.psi > self.psi_threshold or self.missing_moved > self.missing_threshold
+        return self.psi > self.psi_threshold or self.missing_rate_change > self.missing_threshold
 
     @property
     def novelty(self) -> str:
@@ -211,7 +211,7 @@ class FeatureDrift:
         return ""
 
     @property
-    def missing_moved(self) -> float:
+    def missing_rate_change(self) -> float:
         """The absolute change in the missing value rate."""
         return abs(self.missing - self.missing_reference)
 
@@ -338,18 +338,18 @@ def _compare(
         missing_threshold=max(_missing_threshold(reference, window, alpha), missing_floor),
         rows=window.total,
         outside=None if reference.limits is None else window.outside / max(1, window.present),
-        outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
+        outside_threshold=_out_of_range_threshold(reference, window, alpha, policy.outside_floor),
         outside_expected=reference.outside / max(1, reference.present),
         has_texts=reference.has_texts,
         has_codes=bool(reference.codes),
         beyond=None if window.beyond is None else window.beyond / max(1, window.present),
-        beyond_threshold=_outside_threshold(range_only, window, alpha, policy.outside_floor),
+        beyond_threshold=_out_of_range_threshold(range_only, window, alpha, policy.outside_floor),
         commonest=None if commonest is None else commonest / max(1, window.present),
-        commonest_threshold=_commonest_threshold(reference, window, alpha, policy.outside_floor),
+        commonest_threshold=_new_category_threshold(reference, window, alpha, policy.outside_floor),
     )
 
 
-def _commonest_threshold(
+def _new_category_threshold(
     reference: Histogram, window: Histogram, alpha: float, floor: float
 ) -> float:
     """Returns the frequency that an unknown category exceeds with probability ``alpha``."""
@@ -368,7 +368,7 @@ def _upper_bound(fraction: float, error: float, alpha: float) -> float:
     return math.sin(min(angle, math.pi / 2)) ** 2
 
 
-def _outside_threshold(
+def _out_of_range_threshold(
     reference: Histogram, window: Histogram, alpha: float, floor: float
 ) -> float:
     """Returns the critical fraction of out-of-range values at significance level ``alpha``.

@@ -26,7 +26,7 @@ Matrix = NDArray[np.float32]
 Counts = NDArray[np.int64]
 NamedCounts = tuple[tuple[str, ...], Counts]
 """The names of inputs and scores, and a row of counts for each."""
-Watch = Callable[[Matrix, NDArray[np.float64]], None]
+InputObserver = Callable[[Matrix, NDArray[np.float64]], None]
 """A callback that receives a request's feature matrix and scores."""
 SCORE = "score"
 """The name of the model's own score among the columns of a monitor."""
@@ -224,7 +224,7 @@ class InputCounts:
         self._counting, self._adding = threading.Lock(), threading.Lock()
         self._counts: dict[str, NamedCounts] = {}
 
-    def of(self, digest: str, columns: WatchedColumns) -> Watch:
+    def of(self, digest: str, columns: WatchedColumns) -> InputObserver:
         """Returns a callback that records a model's inputs and scores."""
         pending = _PendingRequests(digest, columns)
         requests = pending.requests

@@ -26,7 +26,7 @@ _log = logging.getLogger("tondo.serving")
 _HASH_RANGE = 1 << 32
 _BATCH_SIZE = 8_192
 LOG_PREFIX = "lake.predictions_"
-_VARIANT = re.compile(r"_v[0-9a-f]{8}$")
+_VARIANT_SUFFIX = re.compile(r"_v[0-9a-f]{8}$")
 
 
 @dataclass(slots=True)
@@ -173,7 +173,7 @@ def table_name(family: str) -> str:
 
 def family_table(name: str) -> str:
     """Returns a family's base prediction table, given the name of any of its variants."""
-    return _VARIANT.sub("", name)
+    return _VARIANT_SUFFIX.sub("", name)
 
 
 def _group_by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:

@@ -27,7 +27,7 @@ from tondo.serving.inputs.plan import RequestShape, position_data
 from tondo.serving.models.model import ScoreResult, Version
 from tondo.training.package.answer import PREDICTION
 
-_TIME = pa.timestamp("us", tz="UTC")
+_TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 _MAX_RECORD_ROWS = 256
 """The maximum rows packed per call. More would block the replica's other threads."""
 _CHUNK_ROWS = 4_096
@@ -42,8 +42,8 @@ _FIXED_COLUMNS: tuple[tuple[str, pa.DataType], ...] = (
     ("family", pa.string()),
     ("version", pa.int64()),
     ("arm", pa.string()),
-    ("at", _TIME),
-    ("logged_at", _TIME),
+    ("at", _TIMESTAMP_TYPE),
+    ("logged_at", _TIMESTAMP_TYPE),
     ("latency_us", pa.int64()),
     ("degradation", pa.int32()),
     ("entities", pa.string()),
@@ -237,10 +237,10 @@ def _decode_rows(
                 logged_at,
                 latency_us,
                 level,
-                _json({name: row[name] for name in origin.keys}),
-                _json({name: row[name] for name in origin.fields}),
+                _to_json({name: row[name] for name in origin.keys}),
+                _to_json({name: row[name] for name in origin.fields}),
                 prediction,
-                _json({role: position_data(*position) for role, position in positions.items()}),
+                _to_json({role: position_data(*position) for role, position in positions.items()}),
                 states or ("value",) * len(values),
                 substitutes or ("none",) * len(values),
             ),
@@ -283,5 +283,5 @@ def _low_cardinality_array(values: Sequence[Any], dtype: pa.DataType) -> pa.Arra
     return pa.array(list(indexes), type=dtype).take(pa.array(codes))
 
 
-def _json(value: object) -> str:
+def _to_json(value: object) -> str:
     return orjson.dumps(value).decode()

@@ -17,7 +17,7 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden, Unauthorized
 from tondo.serving.refusals import UNKNOWN
-from tondo.serving.web.project_keys import matches_in, project_of_key
+from tondo.serving.web.project_keys import matches_project_scope, project_of_key
 
 KINDS = ("models", "features", "sources")
 """The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
@@ -133,7 +133,7 @@ class FileKeys:
         subject = subject_of(path)
         if project := project_of_key(grant.name):
             is_in_project = self._projects().get(subject) == project
-            return is_in_project and matches_in(project, subject, grant.only)
+            return is_in_project and matches_project_scope(project, subject, grant.only)
         return any(fnmatchcase(subject, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:

@@ -16,8 +16,8 @@ from tondo.serving.inference.scores import INPUT, InferResult, check_models_read
 from tondo.serving.inputs.arrow import (
     ARROW,
     read_table,
-    request_of,
-    tensors_of,
+    table_to_request,
+    table_to_tensors,
     untyped_request,
     write_arrow_stream,
 )
@@ -67,7 +67,7 @@ def _predict_table(predictor: Predictor, call: Call) -> Reply:
 
 def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Request:
     try:
-        return request_of(predictor.model(name).plan, table)
+        return table_to_request(predictor.model(name).plan, table)
     except (UnknownModel, Unavailable):
         if not predictor.has_fallback(name):
             raise
@@ -146,7 +146,7 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
 
 
 def _parse_arrow_request(body: bytes) -> InferRequest:
-    return InferRequest("", tensors_of(read_table(body)), True)
+    return InferRequest("", table_to_tensors(read_table(body)), True)
 
 
 def _arrow_reply(result: InferResult) -> Reply:

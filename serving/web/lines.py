@@ -27,7 +27,7 @@ from tondo.serving.web.problem import message_of, status_of
 from tondo.serving.web.request_body import Message, Receive, body_parts
 
 NDJSON = b"application/x-ndjson"
-MAX_LINE = 1024 * 1024
+MAX_LINE_BYTES = 1024 * 1024
 MAX_STREAMS = 64
 _BATCH_SIZE = 64
 _ADMISSION_TIMEOUT = 30 * SECOND
@@ -149,7 +149,7 @@ class _Stream:
             with await self._admit(sum(map(len, lines))) as admitted:
                 for number, line in enumerate(lines, offset):
                     try:
-                        rows.append(NumberedRow(number, _read(line)))
+                        rows.append(NumberedRow(number, _parse_line(line)))
                     except BadInput as error:
                         responses[number] = _error_line(number, error)
                 for run in _group_by_timestamp(rows):
@@ -215,13 +215,15 @@ async def _split_lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]
     partial_line = b""
     async for part in parts:
         *lines, partial_line = (partial_line + part).split(b"\n")
-        if len(partial_line) > MAX_LINE or any(len(line) > MAX_LINE for line in lines):
-            raise BadInput(f"NDJSON line exceeds {MAX_LINE:,} bytes", "Send one row per line.")
+        if len(partial_line) > MAX_LINE_BYTES or any(len(line) > MAX_LINE_BYTES for line in lines):
+            raise BadInput(
+                f"NDJSON line exceeds {MAX_LINE_BYTES:,} bytes", "Send one row per line."
+            )
         yield lines
     yield [partial_line] if partial_line.strip() else []
 
 
-def _read(line: bytes) -> Request:
+def _parse_line(line: bytes) -> Request:
     request = read_request(parse_json(line))
     if len(request.rows) > 1:
         raise BadInput("each line must contain exactly one row", "Send one row per line.")

@@ -23,17 +23,17 @@ def stored_patterns(name: str, scopes: Iterable[str]) -> tuple[str, ...]:
     )
 
 
-def written_patterns(scopes: Iterable[str]) -> tuple[str, ...]:
+def display_patterns(scopes: Iterable[str]) -> tuple[str, ...]:
     """Returns a key's patterns as the user wrote them, without the storage prefix."""
     return tuple(pattern.removeprefix(_PATTERN_PREFIX) for pattern in scopes)
 
 
 @lru_cache(8_192)
-def matches_in(project: str, subject: str, scopes: tuple[str, ...]) -> bool:
+def matches_project_scope(project: str, subject: str, scopes: tuple[str, ...]) -> bool:
     """Whether any scope pattern matches a ``KIND/NAME``, with or without its project prefix."""
     prefix = re.sub(r"\W", "_", project)
     short_subject = re.sub(rf"/{prefix}(__\d+)?\.", "/", subject, count=1)
-    patterns = written_patterns(scopes)
+    patterns = display_patterns(scopes)
     return any(
         fnmatchcase(name, pattern) for name in (short_subject, subject) for pattern in patterns
     )

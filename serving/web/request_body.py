@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from tondo.features.errors import BadInput
 from tondo.features.system.deadline import Deadline
 from tondo.serving.errors import Overloaded
-from tondo.serving.inputs.body import MAX_BODY, too_large
+from tondo.serving.inputs.body import MAX_BODY, body_too_large_error
 
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -79,7 +79,7 @@ class IncomingBody:
         if message.get("more_body", False):
             body = await self._read_remaining([body])
         elif len(body) > MAX_BODY:
-            raise too_large(len(body))
+            raise body_too_large_error(len(body))
         encoding = headers.get(b"content-encoding")
         if encoding is None:
             return body
@@ -127,7 +127,7 @@ class IncomingBody:
                 parts.clear()
                 self._release()
         if size > MAX_BODY:
-            raise too_large(size)
+            raise body_too_large_error(size)
         if refusal is not None:
             raise refusal
         return b"".join(parts)
@@ -164,7 +164,7 @@ def _decompress(body: bytes, encoding: bytes) -> bytes:
     except EOFError:
         raise BadInput("the compressed body is truncated") from None
     if len(content) > MAX_BODY:
-        raise too_large(len(content))
+        raise body_too_large_error(len(content))
     return content
 
 

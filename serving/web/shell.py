@@ -44,7 +44,7 @@ Response = tuple[int, Headers, bytes]
 """Status, headers and body."""
 
 _NDJSON = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
-_EXCLUDED = (b"x-tondo-slo", b"excluded")
+_SLO_EXCLUDED_HEADER = (b"x-tondo-slo", b"excluded")
 """Tells HAProxy not to count a response: a client fault, or one the replica counts."""
 MAX_PUSHES = 32
 MAX_PUSHED_BYTES = 32 * 1024 * 1024
@@ -176,7 +176,7 @@ class PredictionApp:
         status, body = problem_of(error, call.id)
         headers = headers_of(error)
         if DIRECT in call.headers or (status == 504 and not self._caused_timeout(call)):
-            headers = (*headers, _EXCLUDED)
+            headers = (*headers, _SLO_EXCLUDED_HEADER)
         return _build_http_response(status, Reply(body, PROBLEM_JSON, headers), call.id)
 
     def _caused_timeout(self, call: Call) -> bool:
@@ -242,7 +242,7 @@ async def _send_excluded(send: Send, message: Message) -> None:
     A stream has status 200 even if it fails later.
     """
     if message["type"] == "http.response.start":
-        message["headers"] = [*message["headers"], _EXCLUDED]
+        message["headers"] = [*message["headers"], _SLO_EXCLUDED_HEADER]
     await send(message)
 
 

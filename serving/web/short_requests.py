@@ -24,7 +24,7 @@ from tondo.serving.web.response_buffering import OneWriteProtocol
 from tondo.serving.web.shell import FastLane, Headers
 
 _CACHE_SIZE = 4_096
-_END = b"\r\n\r\n"
+_END_OF_HEADERS = b"\r\n\r\n"
 
 
 class ShortRequests(OneWriteProtocol):
@@ -107,8 +107,8 @@ class ShortRequests(OneWriteProtocol):
 
     def _known(self, data: bytes) -> Call | None:
         """Parses ``data`` if it is exactly one request with cached headers, else returns None."""
-        end = data.find(_END) + len(_END)
-        head = _heads.get(data[:end])
+        end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
+        head = _header_cache.get(data[:end])
         if head is None or len(data) - end != head.length:
             return None
         return Call(head.path, head.headers, data[end:], head.query)
@@ -117,11 +117,11 @@ class ShortRequests(OneWriteProtocol):
         """Caches the parsed headers of a request that arrived in a single read."""
         length = len(request.body)
         head = self._data[: len(self._data) - length]
-        if head.endswith(_END) and head.count(_END) == 1:
-            if len(_heads) >= _CACHE_SIZE:
-                _heads.clear()
+        if head.endswith(_END_OF_HEADERS) and head.count(_END_OF_HEADERS) == 1:
+            if len(_header_cache) >= _CACHE_SIZE:
+                _header_cache.clear()
             path, query = _split_url(self.url)
-            _heads[head] = _Head(self.root_path + path, query, request.headers, length)
+            _header_cache[head] = _Head(self.root_path + path, query, request.headers, length)
 
     def _is_free(self) -> bool:
         """Whether the connection is ready to send a response."""
@@ -201,7 +201,7 @@ class _Head(NamedTuple):
     length: int
 
 
-_heads: dict[bytes, _Head] = {}
+_header_cache: dict[bytes, _Head] = {}
 
 
 @lru_cache(_CACHE_SIZE)

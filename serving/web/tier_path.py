@@ -11,7 +11,7 @@ from tondo.serving.capacity.dedicated_replicas import (
     SHARED,
     ReplicaGroup,
     ReplicaPlacement,
-    path_of,
+    tier_path_prefix,
 )
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.call import Call
@@ -34,7 +34,7 @@ class TierPath:
         self._app = app
         self._handler = handler
         self._place = placement
-        self._path = path_of(placement.mine)
+        self._path = tier_path_prefix(placement.mine)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves a request, or redirects it to the responsible replica group."""
@@ -45,7 +45,7 @@ class TierPath:
             if group != self._place.mine:
                 started = perf_counter_ns()
                 await drop_body(receive)
-                await _redirect(scope, self._path, path_of(group), send)
+                await _redirect(scope, self._path, tier_path_prefix(group), send)
                 route, _ = find(scope["method"], call.path)
                 latency_us = (perf_counter_ns() - started) / 1_000
                 self._handler.metrics.answered(route.operation, 308, latency_us)

@@ -51,7 +51,9 @@ def test_opening_a_released_database_does_not_change_it(url: str) -> None:
 def test_a_released_catalog_can_be_read_and_written(url: str) -> None:
     """New events extend the existing hash chain."""
     with Catalog(PostgresSchema(url, "catalog"), CLOCK) as catalog:
-        assert [each.resource.name for each in catalog.in_phase("Project", "Steady")] == ["shop"]
+        assert [each.resource.name for each in catalog.list_by_phase("Project", "Steady")] == [
+            "shop"
+        ]
         catalog.write([Put(make("Project", "new", {}), 0)])
         assert catalog.verify().events == 5
 

@@ -21,7 +21,7 @@ from tests.servers.storage import StorageServer
 from tests.support.ports import free_port
 from tondo.features.offline.iceberg import IcebergLake, catalogs
 from tondo.features.offline.iceberg.catalogs import open_named_catalog
-from tondo.features.offline.iceberg.files import files_below, remove
+from tondo.features.offline.iceberg.files import list_files_recursively, remove
 from tondo.features.offline.iceberg.publishing import Publisher
 from tondo.features.offline.lake import Condition, TableSpec
 from tondo.features.offline.lake_place import LakeLocation
@@ -108,7 +108,7 @@ def rows(*keys: str) -> pa.Table:
 
 def lists(folder: str) -> set[str]:
     """The names of the lists of files in a table's folder."""
-    names = (location.rpartition("/")[2] for location in files_below(folder))
+    names = (location.rpartition("/")[2] for location in list_files_recursively(folder))
     return {name for name in names if name.endswith(".avro")}
 
 
@@ -187,7 +187,7 @@ def test_a_table_that_is_dropped_there_is_not_lost(lake: IcebergLake, prefix: st
     published.follows()
     folder = published.table().location()
     published.catalog.drop_table(f"{prefix}{PLAIN.name}")
-    remove(files_below(folder))
+    remove(list_files_recursively(folder))
     assert lake.scan(PLAIN.name).num_rows == 2
     again = Published(lake, prefix)
     again.follows()
@@ -273,10 +273,10 @@ def test_a_copied_lake_does_not_touch_the_original(
     original.create(PLAIN)
     original.append(PLAIN.name, rows("a", "b"))
     Published(original, "t_").follows()
-    before = files_below(f"file://{tmp_path}/original")
+    before = list_files_recursively(f"file://{tmp_path}/original")
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
     published = Published(IcebergLake(tmp_path / "copy"), "t_")
     published.follows()
     read = [task.file.file_path for task in published.table().scan().plan_files()]
     assert all(path.startswith(f"file://{tmp_path}/copy/") for path in read), read
-    assert files_below(f"file://{tmp_path}/original").keys() == before.keys()
+    assert list_files_recursively(f"file://{tmp_path}/original").keys() == before.keys()

@@ -17,10 +17,10 @@ import pytest
 from tests.support.app.released_answers import ANSWERS, check_holds
 from tests.support.app.released_home import unpacked
 from tests.support.genai_gateway.gateway_world import ask
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.llm.service.assembly import make_gateway
+from tondo.app.llm.service.assembly import create_gateway_app
 from tondo.app.llm.service.ledger import read_balances
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.clock import SystemClock
@@ -110,7 +110,7 @@ def test_the_record_of_changes_is_protected_from_now_on(shop: Path, tondo: Tondo
 
 def test_a_replica_starts_with_the_same_model(shop: Path) -> None:
     """What it is to serve was pushed at another place; the scores are those of then."""
-    replica = make_replica(at(ANSWERS["now"]), NoMetrics())
+    replica = create_replica(at(ANSWERS["now"]), NoMetrics())
     replica.start()
     answers = []
     for number in range(len(ANSWERS["predictions"])):
@@ -160,7 +160,7 @@ def test_the_gateway_goes_on_with_its_books(shop: Path, monkeypatch: pytest.Monk
 async def chat(platform: Platform, replica: str) -> None:
     """One request to a new replica of the gateway, which needs a name of its own."""
     ledger = SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)
-    gateway = make_gateway(platform, replica, ledger, NoMetrics())
+    gateway = create_gateway_app(platform, replica, ledger, NoMetrics())
     body = {"model": "echo", "messages": [{"role": "user", "content": "Where is my order?"}]}
     headers = {"authorization": f"Bearer {ANSWERS['keys']['gateway']}"}
     assert (await ask(gateway, "/v1/chat/completions", body, headers=headers)).status == 200

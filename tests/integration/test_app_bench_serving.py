@@ -9,7 +9,7 @@ import psutil
 import pytest
 
 from tondo.examples.bench.load import build_client
-from tondo.examples.bench.replica_load import flood, two_tiers
+from tondo.examples.bench.replica_load import measure_flood, run_two_tiers
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets
 from tondo.examples.bench.serving import measure_sustained_load
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
@@ -23,7 +23,7 @@ REQUESTS = 4_000
 def test_the_parts_of_the_benchmark_have_figures(tmp_path: Path) -> None:
     """Latency, cost, rows in every form, and a flood: all was answered but the flood."""
     client = build_client(tmp_path)
-    with two_tiers(tmp_path, 100) as tiers:
+    with run_two_tiers(tmp_path, 100) as tiers:
         replicas = psutil.Process().children(recursive=True)
         held = measure_sustained_load(
             client, tiers.first, {"replicas": replicas, "haproxy": []}, REQUESTS
@@ -41,6 +41,6 @@ def test_the_parts_of_the_benchmark_have_figures(tmp_path: Path) -> None:
         assert rows.pop("rows_errors") == 0
         assert (len(rows), min(rows.values()) > 0) == (5, True)
 
-        found = flood(client, tiers, 50)
+        found = measure_flood(client, tiers, 50)
         assert (found["tier1_errors"], found["tier1_requests"] > 0) == (0, True)
         assert found["flood_batches_per_s"] > found["flood_batches_possible_per_s"] > 0

@@ -11,7 +11,7 @@ from tests.support.training.learnable_flights import flights_model, flights_plan
 from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.apart_steps import IsolatedStepRunner
-from tondo.app.runs.service.cluster_fit import check_fit, live_nodes
+from tondo.app.runs.service.cluster_fit import check_schedulable, live_nodes
 from tondo.features import minutes
 from tondo.features.system.compute_time import total_worker_time
 from tondo.features.testing import ManualClock
@@ -37,13 +37,13 @@ def test_a_step_runs_on_a_node_that_has_its_resources(tmp_path: Path) -> None:
     clock = ManualClock(0)
     context = RunContext(load_model(file), frame, "r", tmp_path, LocalTrainer(), clock, silent)
     needed = Resources(memory=2_000_000_000, spot=False, time_limit=minutes(4))
-    check_fit(flights_model(step_resources={"prepare": needed}), live_nodes(ray))
+    check_schedulable(flights_model(step_resources={"prepare": needed}), live_nodes(ray))
     apart, before = IsolatedStepRunner(tmp_path / "home", file, lambda: ray), total_worker_time()
     dataset = apart.run("prepare", needed, context, [])
     assert dataset.train.table == prepare(context).train.table
     assert total_worker_time().cpu > before.cpu
     with pytest.raises(BadInput, match=r"requires 1 CPU, 1 GPU \(H100\), which no node has"):
-        check_fit(
+        check_schedulable(
             flights_model(step_resources={"prepare": Resources(gpus=1, gpu_type="H100")}),
             live_nodes(ray),
         )

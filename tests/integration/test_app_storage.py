@@ -18,7 +18,7 @@ from tests.servers.storage import StorageServer
 from tests.support.app.released_home import unpacked
 from tests.support.training import made_packages
 from tests.unit.conftest import Exporter
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.stream.checkpoint import Checkpoint
@@ -60,7 +60,7 @@ def test_a_replica_serves_a_model_that_its_node_has_never_seen(
     open_platform().artifacts().put(LocalArtifacts(root).path(digest))
     enter("server")
     wanted = DesiredModel("late", 1, "", digest, bytes=1)
-    replica = make_replica(open_platform(), Exporter())
+    replica = create_replica(open_platform(), Exporter())
     (status,) = replica.set_models(DesiredState((wanted,)))
     assert (status.ready, status.reason) == (True, "")
     answer = asyncio.run(

@@ -22,10 +22,10 @@ from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.cluster.service.loop.on_ray import build_cache
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.diagnostics.service.doctor import run_doctor_checks
-from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.actor_names import cache_actors
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.serial import to_data
@@ -39,7 +39,7 @@ class Replica:
     """A replica of an installation, asked as over HTTP."""
 
     def __init__(self, platform: Platform) -> None:
-        made = make_replica(platform, Exporter())
+        made = create_replica(platform, Exporter())
         made.set_models(DesiredState((), (to_data(plan()),), 1))
         self._predictor = made.predictor
 
@@ -125,7 +125,7 @@ def test_a_shared_cache_in_redis(
     tier.put([(b"a", b"1", 600 * SECOND), (b"b", b"", 600 * SECOND), (b"c", b"3", 1)])
     wait_for(lambda: tier.get([b"c"]) == [None])
     assert tier.get([b"b", b"?", b"a"]) == [b"", None, b"1"]
-    proof = erase(platform, LIBRARY, subject_of(LIBRARY, "pair", {"k": "a", "b": "1"}), nothing)
+    proof = erase(platform, LIBRARY, parse_subject(LIBRARY, "pair", {"k": "a", "b": "1"}), nothing)
     assert [place["looked"] for place in proof["places"] if place["kind"] == "cache"] == [2]
     assert tier.get([b"a", b"b"]) == [None] * 2
 

@@ -21,11 +21,11 @@ def test_snapshots_can_be_on_a_storage(tmp_path: Path, storage: StorageServer) -
         tmp_path / "work", StoredArtifacts(files), ObjectMarkerStore(place.at("marks"))
     )
     saved(tmp_path / "a", snapshots, 5, 7)
-    distant.take_over(snapshots)
-    distant.take_over(snapshots)
+    distant.copy_latest_from(snapshots)
+    distant.copy_latest_from(snapshots)
     assert found(tmp_path / "b", distant) == (7, b"7", b"7")
     saved(tmp_path / "b", distant, 8, 9)
-    distant.take_over(snapshots)
+    distant.copy_latest_from(snapshots)
     assert found(tmp_path / "c", distant) == (9, b"9", b"9")
     assert len(place.at("marks").found()) == 2
     assert len({file.path.split("/")[-2] for file in place.at("files").found()}) == 2

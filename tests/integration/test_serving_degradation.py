@@ -20,11 +20,11 @@ from tests.support.features.online_commands import installation
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
 from tondo.app.catalog.resources import make, resource_from_definition
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.control.plan import plan as plan_of
 from tondo.app.data.service.online import materialize
-from tondo.app.data.service.outage_snapshots import is_due, take_snapshots
-from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.data.service.outage_snapshots import is_snapshot_due, take_snapshots
+from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
 from tondo.features.definitions.library import Library, resolve
@@ -55,7 +55,7 @@ class Served:
     """A replica of a platform with two models over one service: only ``spared`` has a fallback."""
 
     def __init__(self, platform: Platform) -> None:
-        made = make_replica(platform, Exporter())
+        made = create_replica(platform, Exporter())
         made.set_models(DesiredState((), (to_data(resolve(LIBRARY, "vital")),), 1))
         found = made.predictor.loaded.services["vital"]
         model = LoadedModel(
@@ -128,15 +128,15 @@ def test_predictions_come_whatever_fails(
     served = Served(platform)
     fail(proxy, served, (2, 4))
     _deploy(platform)
-    assert is_due(platform, LIBRARY)
+    assert is_snapshot_due(platform, LIBRARY)
     assert [each["keys"] for each in take_snapshots(platform, LIBRARY, nothing)] == [2]
-    assert not is_due(platform, LIBRARY)
+    assert not is_snapshot_due(platform, LIBRARY)
     fail(proxy, served, (3, 3), FAULTS[:1])
     redis.process.kill()
     assert [served.level(model, NEW) for model in ("plain", "spared")] == [3, 3]
     redis.start()
     wait_for(served.is_well)
-    erase(platform, LIBRARY, subject_of(LIBRARY, "pair", {"k": SEEN, "b": "1"}), nothing)
+    erase(platform, LIBRARY, parse_subject(LIBRARY, "pair", {"k": SEEN, "b": "1"}), nothing)
     assert not platform.home.outage.exists(), "a snapshot keeps nobody who was erased"
 
 

@@ -17,9 +17,9 @@ from tondo.app.experiments.policy.statistics import (
     sample_ratio,
     unit_means,
 )
-from tondo.app.experiments.service.comparing import BETTER, OPEN, WORSE, Comparison, decide
+from tondo.app.experiments.service.comparing import BETTER, INCONCLUSIVE, WORSE, Comparison, decide
 from tondo.app.experiments.service.deciding import adapted_shares, best_probabilities
-from tondo.examples.bench.experiments import METRICS, drift, false_alarms
+from tondo.examples.bench.experiments import METRICS, false_alarm_rates, measure_drift_detection
 
 ALPHA = 0.05
 MIXTURE = optimal_mixture(10_000, ALPHA)
@@ -28,7 +28,7 @@ MIXTURE = optimal_mixture(10_000, ALPHA)
 @pytest.mark.parametrize("metric", METRICS)
 def test_looking_all_the_time_raises_few_false_alarms(metric: str) -> None:
     """The always-valid test stays below alpha after each unit, where a t-test does not."""
-    found = false_alarms(np.random.default_rng(1), METRICS[metric], 200)
+    found = false_alarm_rates(np.random.default_rng(1), METRICS[metric], 200)
     assert found["always_valid"] <= ALPHA
     assert found["t_test_at_every_unit"] > 4 * ALPHA
 
@@ -118,7 +118,7 @@ def test_a_verdict_names_what_got_worse() -> None:
     """A gain in the first metric is no reason against an arm."""
     gain = Comparison("revenue", "b", (500, 500), 20, 1, 0.7, 1.5, 0.001, BETTER)
     loss = Comparison("latency_ms", "b", (500, 500), 2, 1, 0.5, 1.5, 0.001, WORSE)
-    same = Comparison("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, OPEN)
+    same = Comparison("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, INCONCLUSIVE)
     slower = "latency_ms is 0.5 to 1.5 higher than in the control arm"
     assert decide("b", "a", [gain, same, loss]).text == f"b is worse: {slower}."
     assert decide("b", "a", [loss, same]).text == f"b is worse: {slower}."
@@ -139,7 +139,10 @@ def test_pairs_find_what_two_samples_do_not() -> None:
 def test_drift_alarms_are_rare_at_every_size() -> None:
     """Without drift 100 rows rarely alarm, where PSI > 0.1 nearly always does."""
     random = np.random.default_rng(5)
-    alike, moved = drift(random, 500, 0.0, 100), drift(random, 200, 1.0, 1_000)
+    alike, moved = (
+        measure_drift_detection(random, 500, 0.0, 100),
+        measure_drift_detection(random, 200, 1.0, 1_000),
+    )
     assert alike["drifted"] <= 0.02
     assert alike["psi_above_0.1"] > 0.5
     assert moved["drifted"] == 1

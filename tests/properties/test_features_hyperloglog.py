@@ -14,7 +14,7 @@ from tondo.features.algebra.hyperloglog import (
     RANKS,
     REGISTERS,
     HyperLogLog,
-    estimates,
+    estimate_cardinalities,
     register_and_rank,
 )
 from tondo.features.algebra.kinds import Partial
@@ -79,7 +79,7 @@ def test_the_estimate_grows_with_every_register() -> None:
     counts = np.zeros((REGISTERS + 1, RANKS), dtype=np.int64)
     taken = np.arange(REGISTERS + 1)
     counts[:, 1], counts[:, 0] = taken, REGISTERS - taken
-    found = estimates(counts)
+    found = estimate_cardinalities(counts)
     assert (found[0], found[1]) == (0, 1)
     assert (np.diff(found) >= 0).all()
 

@@ -169,11 +169,11 @@ def test_intervals_are_summed_and_picked(cover: Intervals, seed: int, k: int) ->
     assert covering.count(cover).tolist() == [len(found) for found in by_question]
     assert covering.total(cover, keys).tolist() == [sum(keys[found]) for found in by_question]
     best = [max((int(keys[i]) for i in found), default=None) for found in by_question]
-    known = covering.greatest(cover, keys).tolist()
-    assert [None if key == covering.NOTHING else key for key in known] == best
+    known = covering.max_keys(cover, keys).tolist()
+    assert [None if key == covering.NO_VALUE else key for key in known] == best
     assert covering.latest(cover).tolist() == [max(found, default=-1) for found in by_question]
     top = [sorted(keys[found].tolist(), reverse=True)[:k] for found in by_question]
-    ranked = covering.best(cover, keys, k).tolist()
+    ranked = covering.top_ranks(cover, keys, k).tolist()
     assert [[key for key in row if key >= 0] for row in ranked] == top
     ends = {"first": [found[:k] for found in by_question]}
     ends["last"] = [found[::-1][:k] for found in by_question]

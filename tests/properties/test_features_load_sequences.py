@@ -25,7 +25,7 @@ from hypothesis.stateful import (
 from tondo.features import Entity, FeatureView, Source, col, last
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import valid_events
-from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import BadInput
 from tondo.features.offline.iceberg import IcebergLake
@@ -231,7 +231,7 @@ class Loads(RuleBasedStateMachine):
             entity, features = Entity("e", key="key"), {"value": last(col("value"))}
             view = FeatureView("v", entity=entity, source=self.source, features=features)
             rows = deduplicate_facts(table.drop_columns("id"), _without_id(view)).sort_by(
-                HELD_SINCE
+                VALID_FROM_COLUMN
             )
             assert {row["key"]: row["value"] for row in rows.to_pylist()} == self.facts
             return

@@ -119,7 +119,7 @@ def test_a_stream_takes_back_what_the_tail_has(
         (count().where(col("n") + 1 > 0), {}, "can fail"),
     ],
 )
-def test_what_cannot_be_taken_back_is_refused(
+def test_irreversible_aggregations_are_rejected(
     feature: Any, options: dict[str, Any], why: str
 ) -> None:
     """At definition time, with what to write instead."""

@@ -30,7 +30,7 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.offline.ingest import REASON
+from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.online.materialize import view_id
 from tondo.features.stream.screen import OUTCOMES
@@ -106,7 +106,7 @@ def test_every_event_is_counted_and_lands_once(
         assert len(set(places)) == len(places)
         assert len(rows) == sum(told["accepted"] for told in stats)
         dead = sum(told[o] for told in stats for o in ("late", "malformed", "refused"))
-        conflicts = [row for row in letters if row[REASON].startswith("differs from")]
+        conflicts = [row for row in letters if row[REASON_COLUMN].startswith("differs from")]
         assert len(letters) - len(conflicts) == dead
         assert len(conflicts) <= sum(told["duplicates"] for told in stats)
         appended = {

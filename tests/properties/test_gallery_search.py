@@ -22,7 +22,7 @@ from tondo.training.gallery import (
     index,
 )
 from tondo.training.gallery.database import Database
-from tondo.training.gallery.search import Fact, facts_of, normalize_value
+from tondo.training.gallery.search import Fact, normalize_value, searchable_attributes
 from tondo.training.gallery.sql import SqlGallery
 
 Known = list[tuple[ModelVersion, set[Fact]]]
@@ -63,7 +63,7 @@ def fill(gallery: SqlGallery, clock: ManualClock) -> Known:
         gallery.move_alias(family, "champion", 4, 3)
     versions = [gallery.get(*name) for name in created]
     named = [gallery.get(family, "champion") for family in ("f0", "f1")]
-    return [(v, facts_of(v, ["champion"] if v in named else ())) for v in versions]
+    return [(v, searchable_attributes(v, ["champion"] if v in named else ())) for v in versions]
 
 
 def look(known: Known, search: Search) -> tuple[ModelVersion, ...]:

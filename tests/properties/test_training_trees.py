@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tondo.training.package.parity import TOLERANCE, decide_parity, difference, with_edge_cases
 from tondo.training.package.runtimes import open_runtime
 from tondo.training.package.runtimes.trees import CompiledTrees, TreesRuntime
-from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
+from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 from tondo.training.package.structure import check_structure
 
 CATEGORIES = 7
@@ -101,9 +101,9 @@ def test_arrays_give_what_xgboost_gives(
     check_structure("trees", folder / "trees.safetensors", columns + 1)
     asked = with_edge_cases(matrix, sizes)
     native, trees = (open_runtime(kind, folder).predict(asked) for kind in ("xgboost", "trees"))
-    if TRANSFORM_OF[objective] == "none":
+    if OBJECTIVE_TRANSFORMS[objective] == "none":
         np.testing.assert_array_equal(native, trees)
-    assert difference(native, trees, TRANSFORM_OF[objective]) <= TOLERANCE
+    assert difference(native, trees, OBJECTIVE_TRANSFORMS[objective]) <= TOLERANCE
     check_compiled(folder / "trees.safetensors", asked)
 
 

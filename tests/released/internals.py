@@ -133,9 +133,9 @@ async def control_api() -> AsyncIterator[Any]:
 @asynccontextmanager
 async def prediction_service() -> AsyncIterator[Any]:
     """Runs a replica with the models that the home says it should serve."""
-    from tondo.app.cluster.service.replica import make_replica
+    from tondo.app.cluster.service.replica import create_replica
 
-    with closing(make_replica(open_platform(), Mock())) as replica:
+    with closing(create_replica(open_platform(), Mock())) as replica:
         replica.start()
         yield replica.http
 
@@ -144,13 +144,13 @@ async def prediction_service() -> AsyncIterator[Any]:
 async def gateway() -> AsyncIterator[Any]:
     """Runs a replica of the gateway."""
     from tondo.app.installation.gateway_home import LlmHome
-    from tondo.app.llm.service.assembly import make_gateway
+    from tondo.app.llm.service.assembly import create_gateway_app
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
     platform = open_platform()
     with closing(SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)) as ledger:
-        app = make_gateway(platform, "replica", ledger, Mock())
+        app = create_gateway_app(platform, "replica", ledger, Mock())
         try:
             yield app
         finally:

@@ -35,7 +35,7 @@ def distillation_blocker(teacher: Package) -> str:
     return ""
 
 
-def student(
+def build_student(
     model: CanvasModel, version: int, teacher: Package, served: pa.Table | None = None
 ) -> CanvasModel:
     """Returns a small tree model that trains on the scores of ``teacher``.

@@ -10,7 +10,7 @@ import pyarrow as pa
 from tondo.features.errors import BadInput
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
-from tondo.training.compression.distillation import distillation_blocker, student
+from tondo.training.compression.distillation import build_student, distillation_blocker
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.worth import permutation_importances
@@ -49,7 +49,7 @@ class Variant:
     profile: Mapping[str, float]
 
 
-def variants(
+def build_variants(
     context: RunContext,
     version: int,
     package: Package,
@@ -71,7 +71,7 @@ def variants(
     if reason := distillation_blocker(package):
         reasons[STUDENT] = reason
     else:
-        student_model = student(pruned[0] if pruned else model, version, package, served)
+        student_model = build_student(pruned[0] if pruned else model, version, package, served)
         models[STUDENT] = _build_variant(context, student_model, STUDENT)
     if package.manifest.framework == "torch":
         try:
@@ -81,7 +81,7 @@ def variants(
     return _measure_variants(models, dataset.test), reasons
 
 
-def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
+def select_variant(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
     """Returns the fastest variant within ``max_loss``, and the reason for the choice.
 
     Ties go to the fewest columns, then to the smallest package. The original must be listed first,

@@ -29,7 +29,7 @@ _METRICS = {
 }  # fmt: skip
 
 
-def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
+def output_charts(numbers: PageNumbers) -> Iterator[Chart]:
     """Yields the charts for the model's output type."""
     if "points" in numbers:
         yield from _roc_and_pr_charts(numbers["points"])

@@ -12,7 +12,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import Evaluation, outcomes, segment_rows
 from tondo.training.evaluation_page.answers import output_sections
-from tondo.training.evaluation_page.remarks import remarks
+from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
 from tondo.training.evaluation_page.worth import feature_importances
 from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
@@ -51,7 +51,7 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
             package, runtime, splits["test"].matrix, test, model.metric
         ),
         "unit": unit_of(package),
-        "remarks": remarks(model, dataset, package),
+        "remarks": evaluation_warnings(model, dataset, package),
         **output_sections(test, answer),
     }
 
@@ -138,7 +138,7 @@ def margins(
     return widths
 
 
-def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[float, float]:
+def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[float, float]:
     """Returns the metric difference ``b - a`` and its 95% margin of error.
 
     The bootstrap is paired, because a row that is hard for one model is hard for both.

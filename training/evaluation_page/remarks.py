@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
@@ -18,15 +18,15 @@ from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import drift_encoder, kinds_of
-from tondo.training.precision import lost_label_precision, lost_precision
-from tondo.training.target_remarks import decisive_row_remarks
+from tondo.training.precision import label_precision_warning, precision_loss_warning
+from tondo.training.target_remarks import noisy_metric_remarks
 
 _SAMPLE_ROWS = 5_000
 _MIN_TEST_ROWS = 200
 _NEAR_PERFECT = 0.995
 
 
-def remarks(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
+def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
     """Returns warnings about suspicious features, periods and labels."""
     return [
         *_feature_warnings(dataset, package),
@@ -60,7 +60,7 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
     for name, span, column in zip(feature_names(package), inputs_of(package), columns, strict=True):
         if package.has_own_code and kinds[column.name] != NUMBER and column.categories is None:
             continue  # lists and free text have no numeric values to check
-        if warning := lost_precision(
+        if warning := precision_loss_warning(
             name, column, package.plan, [s.table for s in splits.values()]
         ):
             yield warning
@@ -91,7 +91,7 @@ def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
 
 
 def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
-    if model.spine.time == ARRIVED:
+    if model.spine.time == ARRIVAL_COLUMN:
         return
     train, test = (_time_range(split, model.spine.time) for split in (dataset.train, dataset.test))
     if train is not None and test is not None and train[1] >= test[0]:
@@ -114,10 +114,12 @@ def _label_warnings(dataset: Dataset) -> Iterator[str]:
     if len(test) < _MIN_TEST_ROWS:
         yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
     else:
-        yield from decisive_row_remarks(answer.kind, test)
+        yield from noisy_metric_remarks(answer.kind, test)
     if answer.kind == "probability" and len(np.unique(test)) < 2:
         yield "All test rows have the same outcome, so the model cannot be evaluated."
-    if answer.kind in ("value", "values", "quantiles") and (warning := lost_label_precision(test)):
+    if answer.kind in ("value", "values", "quantiles") and (
+        warning := label_precision_warning(test)
+    ):
         yield warning
     if answer.kind != "classes":
         return

@@ -12,7 +12,7 @@ import jinja2
 
 from tondo.features.errors import DamagedData
 from tondo.training.elsewhere import IMPORTED, UNTIL
-from tondo.training.evaluation_page.drawing import answer_charts, describe_metric, learning_charts
+from tondo.training.evaluation_page.drawing import describe_metric, learning_charts, output_charts
 from tondo.training.evaluation_page.numbers import FORMAT
 from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
 from tondo.training.evaluation_page.thresholds import (
@@ -41,7 +41,7 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
         "metric_title": title,
         "primary": version.primary,
         "metric_rows": _metric_rows(numbers),
-        "charts": list(answer_charts(numbers)),
+        "charts": list(output_charts(numbers)),
         "learning": list(learning_charts(numbers)),
         "costs": costs,
         "thresholds": threshold_table(points, costs) if points else [],

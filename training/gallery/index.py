@@ -12,9 +12,9 @@ from tondo.training.gallery.search import (
     COMPARISONS,
     Condition,
     Search,
-    facts_of,
     invalid_cursor_error,
     normalize_value,
+    searchable_attributes,
 )
 
 _FEW = 1_000
@@ -44,7 +44,11 @@ def add(db: Connection, versions: Sequence[ModelVersion], aliases: Iterable[str]
 def _add_facts(
     db: Connection, entries: Iterable[tuple[int, ModelVersion]], aliases: Iterable[str]
 ) -> None:
-    rows = [(name, v, id) for id, version in entries for name, v in facts_of(version, aliases)]
+    rows = [
+        (name, v, id)
+        for id, version in entries
+        for name, v in searchable_attributes(version, aliases)
+    ]
     db.executemany(f"INSERT INTO facts VALUES ($1, {_sortable('$2')}, $3)", rows)
 
 

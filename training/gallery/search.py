@@ -59,7 +59,7 @@ def having(name: str, value: Value) -> Search:
     return Search((Condition(name, "=", value),))
 
 
-def facts_of(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
+def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
     """Returns a version's searchable attributes, with metrics from the whole test split."""
     lineage = version.lineage
     single_valued = {

@@ -192,7 +192,7 @@ class SqlGallery(Gallery, Audit):
         return {(v.family, v.lineage.run_id): v for v in map(_version_from_row, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
-        with self._reading():
+        with self._read_access():
             number = reference
             if isinstance(reference, str):
                 number = self._resolve_alias(family, reference) or 0
@@ -210,18 +210,18 @@ class SqlGallery(Gallery, Audit):
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
         where, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
-        with self._reading():
+        with self._read_access():
             rows = self._db.execute(f"{_VERSIONS} {where} ORDER BY family, version", values)
             return tuple(map(_version_from_row, rows))
 
     def families(self) -> tuple[str, ...]:
-        with self._reading():
+        with self._read_access():
             rows = self._db.execute("SELECT DISTINCT family FROM versions ORDER BY family")
             return tuple(family for (family,) in rows)
 
     def search(self, search: Search) -> tuple[ModelVersion, ...]:
         check_search(search)
-        with self._reading():
+        with self._read_access():
             if not self._is_indexed:
                 fill_index(self._db)  # in the memory of this reader
                 self._is_indexed = True
@@ -304,22 +304,22 @@ class SqlGallery(Gallery, Audit):
             return move
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
-        with self._reading():
+        with self._read_access():
             rows = self._db.execute(f"{_MOVES} WHERE family = $1 ORDER BY position", (family,))
             return tuple(AliasMove(*row) for row in rows)
 
     def entries(self, after: int = 0, limit: int | None = None) -> tuple[AuditEntry, ...]:
         query = f"{_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
-        with self._reading():
+        with self._read_access():
             rows = self._db.execute(query, (after, NO_LIMIT if limit is None else limit))
             return tuple(_entry_from_row(row) for row in rows)
 
     def position(self) -> int:
-        with self._reading():
+        with self._read_access():
             return int(self._db.execute("SELECT max(position) FROM audit").fetchone()[0] or 0)
 
     def verify(self) -> int:
-        with self._reading(), self._db.snapshot():
+        with self._read_access(), self._db.snapshot():
             entries = self.entries()
             count, recorded, stored = verify_chain(entries), recorded_state(entries), self._state()
         for kind, name in recorded.keys() | stored.keys():
@@ -400,7 +400,7 @@ class SqlGallery(Gallery, Audit):
         return NotFound(f"model family {family!r} not found in the registry", hint)
 
     @contextmanager
-    def _reading(self) -> Iterator[None]:
+    def _read_access(self) -> Iterator[None]:
         with self._mutex, self._errors():
             yield
 

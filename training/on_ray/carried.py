@@ -10,7 +10,7 @@ from typing import Any
 import ray
 
 from tondo.features.system.files import atomic_write
-from tondo.training.trainers.own_folder import own_folder
+from tondo.training.trainers.own_folder import scratch_folder
 from tondo.training.trainers.port import TrainingJob
 
 _CHUNK_BYTES = 1 << 26
@@ -25,7 +25,7 @@ class SharedFile:
 
     def copy(self) -> Path:
         """Returns the path of a local copy, which exists until this process exits."""
-        path = own_folder() / f"{self.pieces[0].hex()}-{self.name}"
+        path = scratch_folder() / f"{self.pieces[0].hex()}-{self.name}"
         if not path.exists():
             with atomic_write(path) as temporary, temporary.open("wb") as file:
                 for piece in self.pieces:

@@ -22,9 +22,9 @@ NAMED = ("classes", "values", "quantiles")
 """Output kinds with a name for each number."""
 EMBEDDING = "embedding"
 KINDS = (*SINGLE, *NAMED, EMBEDDING)
-_LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
+_MIN_PROBABILITY, _MAX_PROBABILITY = -1e-6, 1 + 1e-6
 """The valid probability range, with a tolerance for rounding."""
-_SUM_ERROR = 0.011
+_SUM_TOLERANCE = 0.011
 """The tolerance for the sum of class probabilities, which allows rounding to two digits."""
 _MAX_LOOP_SIZE = 64
 PREDICTION = "prediction"
@@ -94,9 +94,9 @@ class Answer:
         if self.kind != "classes" or self.is_single:
             return ""
         if scores.size > _MAX_LOOP_SIZE:
-            scores = scores[np.abs(scores.sum(axis=1) - 1) > _SUM_ERROR][:1]
+            scores = scores[np.abs(scores.sum(axis=1) - 1) > _SUM_TOLERANCE][:1]
         for total in map(sum, scores.tolist()):
-            if abs(total - 1) > _SUM_ERROR:
+            if abs(total - 1) > _SUM_TOLERANCE:
                 return f"class probabilities that add up to {total:.4g}, not 1"
         return ""
 
@@ -104,10 +104,10 @@ class Answer:
         if self.kind not in ("probability", "classes"):
             return None
         if scores.size > _MAX_LOOP_SIZE:
-            scores = scores[~((scores >= _LOWEST) & (scores <= _HIGHEST))][:1]
+            scores = scores[~((scores >= _MIN_PROBABILITY) & (scores <= _MAX_PROBABILITY))][:1]
         # Most requests have one row, for which a loop is ten times as fast as NumPy.
         for score in scores.ravel().tolist():
-            if not _LOWEST <= score <= _HIGHEST:
+            if not _MIN_PROBABILITY <= score <= _MAX_PROBABILITY:
                 return float(score)
         return None
 

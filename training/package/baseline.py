@@ -28,7 +28,7 @@ _MARGIN = 0.04
 """Each end of the range is extended by this fraction of its distance from the median."""
 _PRECISION = 1e-6
 """The relative tolerance for rounding errors at the range limits."""
-_OUTLIERS, _GAP = 0.005, 2
+_MAX_OUTLIER_FRACTION, _MIN_OUTLIER_GAP = 0.005, 2
 """The maximum outlier fraction at each end, and the minimum gap relative to the inlier range."""
 _MAX_CODES, _ROWS_PER_CODE = 256, 10
 _MAX_NEW_CODE_RATE = 0.05
@@ -153,7 +153,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
 
 def _drop_outliers(sorted_values: Floats) -> Floats:
     """Removes extreme outliers, which would widen the range and hide drift."""
-    max_outliers = int(_OUTLIERS * len(sorted_values))
+    max_outliers = int(_MAX_OUTLIER_FRACTION * len(sorted_values))
     if not max_outliers:
         return sorted_values
 
@@ -162,7 +162,7 @@ def _drop_outliers(sorted_values: Floats) -> Floats:
         tail = values[-max_outliers - 1 :]
         with np.errstate(over="ignore"):
             ranges = tail[:-1] - values[max_outliers]
-            gaps = np.flatnonzero((ranges > 0) & (np.diff(tail) > _GAP * ranges))
+            gaps = np.flatnonzero((ranges > 0) & (np.diff(tail) > _MIN_OUTLIER_GAP * ranges))
         return max_outliers - int(gaps[0]) if gaps.size else 0
 
     return sorted_values[

@@ -21,7 +21,7 @@ from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import category_sizes
 from tondo.training.package.package import Package
 from tondo.training.package.runtimes import FILES, Runtime
-from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
+from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 
 PERMUTATIONS = 128
 """The number of column permutations sampled per row; half are the reverse of the others."""
@@ -86,7 +86,7 @@ def unit_of(package: Package) -> str:
     library = tree_library(package)
     if library is not None:  # an imported model may have another objective than its family
         return _UNITS.get(library.transform_of(_model_path(package)), "")
-    return _UNITS.get(TRANSFORM_OF.get(package.manifest.objective, "none"), "")
+    return _UNITS.get(OBJECTIVE_TRANSFORMS.get(package.manifest.objective, "none"), "")
 
 
 def inputs_of(package: Package) -> list[slice]:

@@ -76,7 +76,7 @@ class ImportSpec:
         classes: The model's class indexes, in the family's order.
         has_classes: Whether the file names its classes.
         missing_texts: The placeholder for a missing string in each ONNX input.
-        rounds: The number of XGBoost rounds to retain; see ``rewrite``.
+        rounds: The number of XGBoost rounds to retain; see ``convert_booster``.
         outputs: The ONNX outputs to serve; selected by name if empty.
     """
 
@@ -200,7 +200,7 @@ def verify_model_file(path: Path, expected: ImportSpec) -> bytes:
 def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> None:
     classes = expected.classes
     if kind == "xgboost":
-        from tondo.training.package.runtimes.xgboost import rewrite
+        from tondo.training.package.runtimes.xgboost import convert_booster
 
         learner = read_booster(path)["learner"]
         categorical = {index for index, size in enumerate(expected.categories) if size}
@@ -210,7 +210,7 @@ def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> No
                 "Train on pandas categoricals with XGBoost 3.1 or later, which saves the names.",
             )
         class_count_matches = xgboost_files.scores_per_row(learner) == len(classes)
-        rewrite(path, file, classes if class_count_matches else (), expected.rounds)
+        convert_booster(path, file, classes if class_count_matches else (), expected.rounds)
     elif kind == "lightgbm":
         text = path.read_text("utf-8")
         class_count_matches = lightgbm_files.field(text, "num_tree_per_iteration") == [

@@ -12,7 +12,7 @@ import orjson
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import canonical, from_data, to_data
 from tondo.features.errors import DamagedData
-from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_if_other_database
+from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_on_tzdata_mismatch
 from tondo.training.package.answer import Answer, parse_answer
 from tondo.training.package.columns import OTHER, MatrixColumn
 from tondo.training.package.conversions import Conversion
@@ -130,7 +130,7 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
     attributes["tzdata"] = data.get("tzdata", DATABASE_VERSION)
-    warn_if_other_database(attributes["family"], attributes["tzdata"])
+    warn_on_tzdata_mismatch(attributes["family"], attributes["tzdata"])
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **attributes)
 
 

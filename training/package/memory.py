@@ -13,7 +13,7 @@ from tondo.training.package.columns import PrepareRows
 from tondo.training.package.digest import files_of
 from tondo.training.package.package import Package, load_package
 from tondo.training.package.runtimes import Runtime
-from tondo.training.package.samples import rows_of
+from tondo.training.package.samples import to_serving_rows
 
 _MAX_COPIES = 32
 _TARGET_BYTES = 32 << 20
@@ -52,7 +52,7 @@ def resident_bytes(package: Package) -> int:
 
 def profile_of(package: Package) -> dict[str, float]:
     """Measures package size and median CPU time per row (µs), unbatched and batched."""
-    rows = rows_of(package.plan, package.samples().slice(0, _PROFILE_ROWS))
+    rows = to_serving_rows(package.plan, package.samples().slice(0, _PROFILE_ROWS))
     runtime = package.shared_runtime()
     package.warm(runtime)
 

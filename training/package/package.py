@@ -28,7 +28,7 @@ from tondo.training.package.manifest import Manifest, manifest_of
 from tondo.training.package.many_rows import PrepareMany, compile_many, row_wise_converter
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
 from tondo.training.package.runtimes import Runtime, open_runtime
-from tondo.training.package.samples import read_samples, rows_of
+from tondo.training.package.samples import read_samples, to_serving_rows
 
 MANIFEST = "manifest.json"
 BASELINE = "baseline.json"
@@ -101,7 +101,7 @@ class Package:
         """
         empty = [(None,) * len(self.plan.outputs)]
         row = self.prepare(
-            rows_of(self.plan, self.samples().slice(0, 1)) if self.has_own_code else empty
+            to_serving_rows(self.plan, self.samples().slice(0, 1)) if self.has_own_code else empty
         )
         runtime.predict(row)
         return row

@@ -45,7 +45,7 @@ def decide_parity(
         if kind == "lightgbm":
             forest = lightgbm_trees.forest_of(content, sizes)
         else:
-            forest = xgboost_trees.forest_of(read_ubjson(content), sizes)
+            forest = xgboost_trees.parse_forest(read_ubjson(content), sizes)
         trees.write_bytes(flatten(forest, samples.shape[1]))
     except DamagedData as error:
         # The message is stored in the manifest, so rewording it changes package digests.

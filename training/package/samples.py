@@ -34,18 +34,18 @@ def read_samples(folder: Path) -> pa.Table:
         raise DamagedData(f"cannot read the package's sample rows: {error}") from error
 
 
-def scores_of(samples: pa.Table) -> Floats:
+def recorded_scores(samples: pa.Table) -> Floats:
     """Returns the samples' recorded scores in the runtime's output shape."""
     return np.array(samples.column(PREDICTION).to_pylist(), dtype=np.float64)
 
 
-def outputs_of(plan: ServicePlan, table: pa.Table) -> pa.Table:
+def select_outputs(plan: ServicePlan, table: pa.Table) -> pa.Table:
     """Selects the service's output columns from a table, cast to their types."""
     arrays = [table.column(o.column).cast(to_arrow(o.dtype), safe=False) for o in plan.outputs]
     return pa.table(arrays, names=[output.column for output in plan.outputs])
 
 
-def rows_of(plan: ServicePlan, table: pa.Table) -> list[tuple[object, ...]]:
+def to_serving_rows(plan: ServicePlan, table: pa.Table) -> list[tuple[object, ...]]:
     """Converts a table to Python rows as used in serving, with timestamps in UTC µs."""
     columns = [_values(table.column(o.column), o.dtype) for o in plan.outputs]
     return list(zip(*columns, strict=True))

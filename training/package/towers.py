@@ -42,7 +42,7 @@ def tower_contents(content: PackageContent, model: Path) -> dict[str, PackageCon
     }
 
 
-def plan_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
+def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePlan:
     """Prunes a plan to the outputs, keys and request fields that ``columns`` need."""
     outputs = {name for column in columns for name in column.expr.names()}
     subplan = select_outputs(plan, outputs)
@@ -58,7 +58,7 @@ def _build_tower_content(
     columns = tuple(
         column for column in content.columns if inputs.intersection(input_names([column]))
     )
-    plan = plan_of(content.plan, columns)
+    plan = prune_plan(content.plan, columns)
     outputs = {output.column for output in plan.outputs}
     return replace(
         content,

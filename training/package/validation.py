@@ -20,7 +20,7 @@ from tondo.training.package.memory import resident_bytes
 from tondo.training.package.package import load_package
 from tondo.training.package.parity import RECORDED_TOLERANCE, difference
 from tondo.training.package.runtimes import FILES
-from tondo.training.package.samples import rows_of, scores_of
+from tondo.training.package.samples import recorded_scores, to_serving_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +64,8 @@ def compare_samples(path: Path, digest: str) -> Validation:
         if (path / name).exists():
             check_structure(kind, path / name, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
-    expected = package.manifest.answer.sort_quantiles(scores_of(samples))
-    row_scores = runtime.predict(package.prepare(rows_of(package.plan, samples)))
+    expected = package.manifest.answer.sort_quantiles(recorded_scores(samples))
+    row_scores = runtime.predict(package.prepare(to_serving_rows(package.plan, samples)))
     table_scores = runtime.predict(package.prepare_table(samples))
     max_difference = max(
         difference_from_recorded(expected, row_scores),

@@ -30,7 +30,7 @@ from tondo.training.package.package import (
 )
 from tondo.training.package.parity import check_parity, decide_parity
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
-from tondo.training.package.samples import outputs_of, write_samples
+from tondo.training.package.samples import select_outputs, write_samples
 from tondo.training.package.towers import tower_contents
 
 
@@ -79,7 +79,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
             f"{folder} already exists", "Write each package into a new folder."
         ) from None
     (folder / FILES[content.framework]).write_bytes(content.model)
-    outputs = outputs_of(content.plan, content.samples)
+    outputs = select_outputs(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity, runtime = _select_runtime(folder, content, matrix)
     with closing(runtime), reject_unusable_results():

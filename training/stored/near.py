@@ -18,9 +18,9 @@ from tondo.training.artifacts import LocalArtifacts
 
 _MAX_PINNED = 256
 _ABANDONED_SECONDS = 86_400
-_held: OrderedDict[Path, int] = OrderedDict()
+_pinned_copies: OrderedDict[Path, int] = OrderedDict()
 """This process's most recently used copies, held open and locked to prevent eviction."""
-_held_lock = threading.Lock()
+_pinned_copies_lock = threading.Lock()
 
 
 class NearCopies:
@@ -95,13 +95,13 @@ def _pin(path: Path) -> bool:
 
     The lock is released when the process exits, even after a crash.
     """
-    with _held_lock, suppress(FileNotFoundError):
+    with _pinned_copies_lock, suppress(FileNotFoundError):
         descriptor = os.open(path, os.O_RDONLY)
-        if path in _held:
-            os.close(_held.pop(path))
-        _held[path] = descriptor
-        if len(_held) > _MAX_PINNED:
-            os.close(_held.popitem(last=False)[1])
+        if path in _pinned_copies:
+            os.close(_pinned_copies.pop(path))
+        _pinned_copies[path] = descriptor
+        if len(_pinned_copies) > _MAX_PINNED:
+            os.close(_pinned_copies.popitem(last=False)[1])
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         # The previous lock holder may have removed it.
         if os.path.samestat(os.fstat(descriptor), path.stat()):

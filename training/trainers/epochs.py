@@ -165,14 +165,16 @@ class TrainingLoop:
             )
         return value
 
-    def _parts(self, examples: Examples) -> Iterator[torch.Tensor]:
+    def _iter_chunks(self, examples: Examples) -> Iterator[torch.Tensor]:
         """Yields input tensors moved to the training device, in chunks for on-disk data."""
         for part in examples.inputs.split(chunk_rows(examples.rows.matrix)):
             yield part.to(self.device)
 
     def _metric(self, network: Network, examples: Examples) -> float:
         """Computes the validation metric. Returns infinity on divergence and NaN if undefined."""
-        score = np.concatenate([predict_scores(network, part) for part in self._parts(examples)])
+        score = np.concatenate(
+            [predict_scores(network, part) for part in self._iter_chunks(examples)]
+        )
         if not np.isfinite(score).all():
             return np.inf
         outcomes = Outcomes(examples.rows.label, score, examples.rows.group)
@@ -209,7 +211,7 @@ class TwoTowerLoop(TrainingLoop):
 
     def _metric(self, network: Network, examples: Examples) -> float:
         with torch.inference_mode():
-            vectors = [network.vectors(part) for part in self._parts(examples)]
+            vectors = [network.vectors(part) for part in self._iter_chunks(examples)]
         query, item = (
             np.asarray(torch.cat(side).cpu().numpy(), dtype=np.float64)
             for side in zip(*vectors, strict=True)

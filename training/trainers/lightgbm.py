@@ -92,7 +92,7 @@ class LightGBMTrainer(ResumableTrainer):
         is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         current = Checkpoint() if _must_restart(job) else start
-        with _warnings_as_errors(job.name):
+        with _translate_lightgbm_errors(job.name):
             while not should_stop(current, job):
                 current = _train_block(rows, job, _RoundCallback(job, current, save, is_urgent))
         return current
@@ -264,7 +264,7 @@ def try_parameters(text: str) -> bytes:
     }
     matrix = np.arange(400.0).reshape(200, 2)
     rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=params)
-    with _warnings_as_errors():
+    with _translate_lightgbm_errors():
         try:
             lightgbm.train({**params, "num_threads": 1, "verbosity": 0}, rows, 1)
         except (TypeError, ValueError) as error:  # its Python code reads some parameters itself
@@ -273,7 +273,7 @@ def try_parameters(text: str) -> bytes:
 
 
 @contextmanager
-def _warnings_as_errors(name: str = "") -> Iterator[None]:
+def _translate_lightgbm_errors(name: str = "") -> Iterator[None]:
     """Converts LightGBM errors and unknown-parameter warnings to TrainingError."""
     logger, prefix = _WarningCollector(), f"{name}: " if name else ""
     lightgbm.register_logger(logger)

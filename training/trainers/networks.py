@@ -93,7 +93,7 @@ class NetworkTrainer(ResumableTrainer):
         is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
         settings, (train, validate, _) = self._settings(job), rows
-        with _threads_and_seed(job):
+        with _use_threads_and_seed(job):
             network = self.network(job, self.architecture(job, train.matrix.shape[1]))
             network = self.prepared(network, job, train).to(self._device)
             optimizer = torch.optim.AdamW(
@@ -116,7 +116,7 @@ class NetworkTrainer(ResumableTrainer):
     ) -> FittedModel:
         matrix = read_rows(job.validate).matrix
         architecture = self.architecture(job, matrix.shape[1])
-        with _threads_and_seed(job):
+        with _use_threads_and_seed(job):
             network = self.network(job, architecture).eval()
             network.load_state_dict(checkpoint_tensors(last), strict=False)
             model = save(network.state_dict(), architecture.metadata())
@@ -167,7 +167,7 @@ def output_arguments(answer: Answer) -> dict[str, Any]:
 
 
 @contextmanager
-def _threads_and_seed(job: TrainingJob) -> Iterator[None]:
+def _use_threads_and_seed(job: TrainingJob) -> Iterator[None]:
     """Temporarily applies the job's thread count and random seed to PyTorch.
 
     Raises TrainingError if the block runs out of memory.

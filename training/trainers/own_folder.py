@@ -15,7 +15,7 @@ _GRACE_PERIOD_S = 60
 _folder: list[Path] = []
 
 
-def own_folder() -> Path:
+def scratch_folder() -> Path:
     """Returns this process's scratch folder, creating it on first use.
 
     Ray kills processes before they can clean up, so this also removes folders left by dead

@@ -166,7 +166,7 @@ def convert_estimator(
         dataset = impute_missing(dataset, medians)
     expected = _predict_split(reference, dataset, "validate")
     columns, failure_reason = _probe_columns(dataset, usage, medians), ""
-    as_onnx: Callable[[], FittedModel] = partial(_as_onnx, estimator, dataset, usage, columns)
+    as_onnx: Callable[[], FittedModel] = partial(_export_onnx, estimator, dataset, usage, columns)
     for convert in (native, as_onnx) if native else (as_onnx,):
         try:
             fitted = convert()
@@ -308,7 +308,7 @@ def _probe_columns(
     return columns
 
 
-def _as_onnx(
+def _export_onnx(
     estimator: Any,
     dataset: Dataset,
     usage: EstimatorUsage,

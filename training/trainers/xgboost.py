@@ -36,7 +36,7 @@ from tondo.training.trainers.loading import (
     mask_categories,
     sort_by_group,
 )
-from tondo.training.trainers.own_folder import own_folder
+from tondo.training.trainers.own_folder import scratch_folder
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -119,7 +119,7 @@ class LocalTrainer(ResumableTrainer):
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
-        with _xgboost_errors(job):
+        with _translate_xgboost_errors(job):
             parts = mask_categories(read(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
             train = _build_dmatrix(job, train_rows, is_training=True)
@@ -136,7 +136,7 @@ class LocalTrainer(ResumableTrainer):
     ) -> Checkpoint:
         current, booster = start, None
         while not _is_finished(current, job):
-            with _xgboost_errors(job):
+            with _translate_xgboost_errors(job):
                 if booster is None or _uses_sampling(job):
                     model = bytearray(current.model) if current.model else None
                     parameters = _build_parameters(job, current.rounds)
@@ -201,7 +201,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
     """Feeds on-disk rows to XGBoost in chunks, without splitting ranking groups."""
 
     def __init__(self, job: TrainingJob, rows: TrainingRows) -> None:
-        super().__init__(cache_prefix=str(own_folder() / "rows"))
+        super().__init__(cache_prefix=str(scratch_folder() / "rows"))
         self._job, self._rows, self._start = job, rows, 0
 
     def next(self, input_data: Callable[..., None]) -> bool:
@@ -222,7 +222,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
 
 
 @contextmanager
-def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
+def _translate_xgboost_errors(job: TrainingJob) -> Iterator[None]:
     """Converts XGBoost errors and unused-parameter warnings to TrainingError."""
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)  # leave other warning categories alone

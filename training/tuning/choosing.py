@@ -21,12 +21,14 @@ from tondo.training.steps import RunContext
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search
 from tondo.training.tuning.search import SearchPlan
-from tondo.training.tuning.trial import TRIALS, rank_trials, summary
+from tondo.training.tuning.trial import TRIALS, rank_trials, summarize_trials
 
 FOLDER, PLOT_FILE = "search", "trials.png"
 
 
-def choose(model: CanvasModel, inputs: RunInputs, plan: SearchPlan, ports: Ports) -> CanvasModel:
+def select_hyperparameters(
+    model: CanvasModel, inputs: RunInputs, plan: SearchPlan, ports: Ports
+) -> CanvasModel:
     """Runs a search and returns the model with the best trial's settings.
 
     The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
@@ -46,7 +48,7 @@ def choose(model: CanvasModel, inputs: RunInputs, plan: SearchPlan, ports: Ports
     ports.report(Progress("prepare"))
     job = _pin_data_files(_capture_job(context, recorder), folder)
     trials = search(plan, job, folder, ports, {"features": frame.plan.fingerprint})
-    data = summary(trials, plan.metric)
+    data = summarize_trials(trials, plan.metric)
     try:
         plot_search(inputs.folder / PLOT_FILE, trials.values(), plan.space, plan.metric)
     except ModuleNotFoundError as error:

@@ -54,7 +54,7 @@ def rank_trials(trials: Trials, metric: str) -> list[Trial]:
     return sorted(scored, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
 
-def summary(trials: Trials, metric: str) -> TuningSummary:
+def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
     """Summarizes all trials, best first, followed by stopped and failed trials.
 
     ``noise`` is the metric's standard error. ``alike`` lists the trials that are statistically tied

@@ -109,7 +109,7 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
 
 
 DEVICE_ENDPOINT = "device_authorization_endpoint"
-_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+_DEVICE_GRANT_TYPE = "urn:ietf:params:oauth:grant-type:device_code"
 _POLL_INTERVAL_S = 5
 _MAX_WAIT_S = 1_800
 
@@ -136,7 +136,7 @@ def run_device_flow(
     while clock.now() < deadline:
         wait(interval_s)
         response = client.post(
-            "token_endpoint", grant_type=_GRANT, device_code=str(grant["device_code"])
+            "token_endpoint", grant_type=_DEVICE_GRANT_TYPE, device_code=str(grant["device_code"])
         )
         match response[1].get("error"):
             case "authorization_pending":

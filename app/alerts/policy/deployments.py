@@ -10,11 +10,11 @@ from tondo.app.catalog.deployment_status import (
     ROLLING_BACK,
     STEADY,
     RolloutProgress,
-    progress_of,
+    progress_from_status,
 )
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.check_failures import Unknown
-from tondo.app.deployments.policy.serving_health import why_unserved
+from tondo.app.deployments.policy.serving_health import not_serving_reason
 from tondo.app.deployments.policy.state_machine import OUTAGES
 from tondo.features.durations import MINUTE
 
@@ -47,9 +47,9 @@ def unserved_alerts(
     so restarts cannot postpone that alert forever.
     """
     for deployment in deployments:
-        if not (reason := why_unserved(deployment.status)):
+        if not (reason := not_serving_reason(deployment.status)):
             continue
-        address, progress = deployment.resource.address, progress_of(deployment.status)
+        address, progress = deployment.resource.address, progress_from_status(deployment.status)
         hint = f"Run: tondo why {address}"
         if progress.serving is not None:
             serving = deployment.status.condition("Serving")
@@ -70,7 +70,7 @@ def _unsteady_deployments(
 ) -> Iterator[tuple[str, RolloutProgress]]:
     for deployment in deployments:
         if deployment.status.phase != STEADY:
-            yield deployment.resource.address, progress_of(deployment.status)
+            yield deployment.resource.address, progress_from_status(deployment.status)
 
 
 def _is_refused(progress: RolloutProgress) -> bool:

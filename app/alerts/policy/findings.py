@@ -6,16 +6,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, get_args
 
-from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.served_models import projects_in, served_models
+from tondo.app.catalog.served_models import project_specs, served_models
 from tondo.app.catalog.version_facts import AlertKind
 from tondo.app.check_failures import Unknown
 from tondo.app.row_values import without_row_values
 from tondo.app.slo.policy.service_levels import (
-    RECENT,
+    RECENT_WINDOW,
     WINDOW,
-    Counts,
+    SloCounts,
     budget_usage,
     is_budget_exhausted,
 )
@@ -31,9 +31,9 @@ AutomationKind = Literal["materialization", "training"]
 """Alert kinds for jobs triggered by a schedule or rule."""
 PAUSES: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),
-    "budget": RECENT,
+    "budget": RECENT_WINDOW,
     "fallback": 10 * MINUTE,
-    "late": RECENT,
+    "late": RECENT_WINDOW,
     "spent": DAY,
 }
 """The ``Alert.pause`` (µs) for each alert kind that is prone to flapping."""
@@ -77,8 +77,8 @@ def drift_alerts(monitors: Iterable[StoredResource]) -> Iterator[Finding]:
 
 def budget_alerts(
     stored: Sequence[StoredResource],
-    hour: Mapping[str, Counts],
-    month: Mapping[str, Counts],
+    hour: Mapping[str, SloCounts],
+    month: Mapping[str, SloCounts],
     estimates: Mapping[int, Mapping[str, int]],
 ) -> Iterator[Alert]:
     """Yields SLO alerts for the given chains, deployments and projects.
@@ -92,18 +92,18 @@ def budget_alerts(
     if not failing:
         return  # checking thousands of deployments takes time
     resources = [each.resource for each in stored]
-    projects = projects_in(resources)
-    for model, resource in {**served_models(resources), **chains_in(resources)}.items():
+    projects = project_specs(resources)
+    for model, resource in {**served_models(resources), **chains_by_model_name(resources)}.items():
         if model not in failing:
             continue
-        counts, target = hour.get(model, Counts()), projects[resource.project].slo.availability
+        counts, target = hour.get(model, SloCounts()), projects[resource.project].slo.availability
         hint = f"Run: tondo slo {resource.project}".strip()
         rate = budget_usage(counts, target) or 0
         if rate >= FAST_BURN_RATE:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
                 f"{rate:.0f} times the rate that the SLO of {target:.6g} allows"
-                f"{_estimate_note(estimates.get(RECENT, {}).get(model, 0))}"
+                f"{_estimate_note(estimates.get(RECENT_WINDOW, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
         if counts.is_slow:
@@ -111,7 +111,7 @@ def budget_alerts(
             latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
             text = f"{slow_responses} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
-        total = month.get(model, Counts())
+        total = month.get(model, SloCounts())
         if is_budget_exhausted(total, target):
             text = (
                 f"the error budget is exhausted: {total.failed:,} of {total.requests:,} requests "

@@ -37,7 +37,7 @@ from tondo.app.control.client import control
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE, SECOND
@@ -115,13 +115,13 @@ class Alerting:
 
     def _check_serving(self, now: int) -> Iterable[Finding]:
         training = {
-            run.resource.spec["model"] for run in self._catalog.in_phase("Run", *ACTIVE_PHASES)
+            run.resource.spec["model"] for run in self._catalog.list_by_phase("Run", *ACTIVE_PHASES)
         }
         return unserved_alerts(self._catalog.list("Deployment"), training, self._started, now)
 
     def _check_budgets(self, now: int) -> Iterable[Finding]:
         hour, month = (
-            self._levels.recent_counts(RECENT, now),
+            self._levels.recent_counts(RECENT_WINDOW, now),
             self._levels.recent_counts(WINDOW, now),
         )
         stored = self._catalog.list("Chain", "Deployment", "Project")
@@ -144,12 +144,12 @@ class Alerting:
             self._ledger.update(check, unknowns, now)
             for kind in _KINDS.get(check, (check,)):
                 unknown[kind] = {each.resource for each in unknowns}
-        alerts += [*self._undecided_alerts(unknown, alerts, now), *self._ledger.alerts()]
+        alerts += [*self._inconclusive_alerts(unknown, alerts, now), *self._ledger.alerts()]
         self._alert_store.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
         if has_receiver:
             self.delivery.start()
 
-    def _undecided_alerts(
+    def _inconclusive_alerts(
         self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
     ) -> list[Alert]:
         """Returns the open alerts whose check was inconclusive.

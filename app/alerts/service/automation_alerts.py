@@ -78,7 +78,7 @@ def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
 def _failed_runs(
     catalog: Catalog, triggers: dict[str, StoredResource]
 ) -> Iterator[_TrainingFailure]:
-    for run in catalog.in_phase("Run", FAILED):
+    for run in catalog.list_by_phase("Run", FAILED):
         trigger = triggers.get(str(run.status.detail.get("by")))
         if trigger is not None and run.created_at >= trigger.created_at:
             family, trigger_address = run.resource.spec["model"], trigger.resource.address

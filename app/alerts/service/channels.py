@@ -21,7 +21,7 @@ import orjson
 from tondo.app.access.private_urls import is_on_loopback
 from tondo.app.alerts.results import AlertMessage
 
-SIGNATURE = "X-Tondo-Signature"
+SIGNATURE_HEADER = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0
 _NON_RETRYABLE_STATUSES = (400, 413, 422)
 """Status codes for an invalid message. Retrying it would block later messages forever."""
@@ -43,7 +43,7 @@ class PartlyDelivered(DeliveryError):
     """Delivery succeeded for some recipients and failed temporarily for others."""
 
 
-def parameters(url: SplitResult) -> Mapping[str, list[str]]:
+def parse_query_params(url: SplitResult) -> Mapping[str, list[str]]:
     """Parses a URL's query string, preserving plus signs as in ``oncall+ml@example.com``."""
     values = defaultdict[str, list[str]](list)
     for name, _, value in (part.partition("=") for part in url.query.split("&")):
@@ -57,7 +57,9 @@ def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> 
     headers = {}
     if secret_file:
         secret = Path(secret_file).read_bytes().strip()
-        headers[SIGNATURE] = f"sha256={hmac.new(secret, orjson.dumps(alert), sha256).hexdigest()}"
+        headers[SIGNATURE_HEADER] = (
+            f"sha256={hmac.new(secret, orjson.dumps(alert), sha256).hexdigest()}"
+        )
     _post(url, alert, headers)
 
 
@@ -71,7 +73,7 @@ def send_to_slack(url: SplitResult, alert: AlertMessage) -> None:
 def send_to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
     """Posts the alert to the PagerDuty Events API, using the URL's ``routing_key``."""
     event = {
-        "routing_key": parameters(url)["routing_key"][0],
+        "routing_key": parse_query_params(url)["routing_key"][0],
         "event_action": "resolve" if _is_resolved(alert) else "trigger",
         "dedup_key": f"tondo-{alert['id']}",
         "payload": {
@@ -125,7 +127,7 @@ def send_email(url: SplitResult, alert: AlertMessage) -> None:
             )
         if url.username:
             server.login(unquote(url.username), unquote(url.password or ""))
-        refused = server.send_message(_build_email(parameters(url), alert))
+        refused = server.send_message(_build_email(parse_query_params(url), alert))
     if refused:
         # The other recipients have the mail, and would get it again with every retry.
         is_final = all(code >= 500 for code, _ in refused.values())

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from tondo.app.alerts.policy.findings import Alert, Finding
-from tondo.app.catalog.served_models import projects_in, served_models, services_of
+from tondo.app.catalog.served_models import project_specs, served_models, services_by_family
 from tondo.app.catalog.specs import Slo
 from tondo.app.check_failures import Unknown, failure_of
 from tondo.app.errors import DefinitionError, NotFound
@@ -25,7 +25,7 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
     """Yields an alert for each feature service whose served and recomputed values differ."""
     with platform.catalog() as catalog:
         services = catalog.resources("FeatureService")
-        families = services_of(catalog.resources("ModelFamily"))
+        families = services_by_family(catalog.resources("ModelFamily"))
         deployed_services = {
             families.get(each.spec["family"]) for each in catalog.resources("Deployment")
         }
@@ -84,8 +84,8 @@ def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
     """Returns each monitored source, its strictest freshness SLO (µs), and that SLO's project."""
     with platform.catalog() as catalog:
         resources = catalog.resources("Deployment", "Project")
-        services = services_of(catalog.resources("ModelFamily"))
-    projects = projects_in(resources)
+        services = services_by_family(catalog.resources("ModelFamily"))
+    projects = project_specs(resources)
     consumers = {
         (projects[each.project].slo.freshness, each.project, services.get(each.spec["family"], ""))
         for each in served_models(resources).values()

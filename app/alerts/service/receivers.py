@@ -103,7 +103,9 @@ def _create_receiver(address: str, origin: str, settings: AlertSettings) -> Rece
         kind, url = _parse_address(address)
     except ValueError:
         return _invalid_receiver(key, f"{origin} is not a valid alert receiver URL")
-    if missing := [n for n in _REQUIRED_PARAMS.get(kind, ()) if n not in channels.parameters(url)]:
+    if missing := [
+        n for n in _REQUIRED_PARAMS.get(kind, ()) if n not in channels.parse_query_params(url)
+    ]:
         missing_params = "&".join(f"{name}=…" for name in missing)
         return _invalid_receiver(key, f"{origin} needs {missing_params} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.access.hints import hint_for
+from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.alerting import list_alerts
@@ -33,4 +33,4 @@ def visible_alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
         *outage_rows(alerts, can_view),
         *(row for row in alerts if all(who.may(Role.VIEWER, p) for p in projects(row))),
     ]
-    return [{**row, "hint": hint_for(who, row["hint"], projects(row)[0])} for row in rows]
+    return [{**row, "hint": adapt_hint_to_role(who, row["hint"], projects(row)[0])} for row in rows]

@@ -31,12 +31,14 @@ A long-running operation starts in the background and returns its ``work`` id.
 """
 _PLAN_FIELDS = ("dry_run", "planned_at")
 """Fields that the plan and confirm calls set automatically."""
-_ROWS = "rows"
+_ROWS_FIELD = "rows"
 """The request field for a data file. Agents can also pass the rows inline."""
 _TIMEOUT_S, _POLL_S = 45.0, 0.3
 """How long a call waits for background work. Many agents time out after a minute."""
-_STILL_RUNNING = "The operation is still running. Call files_show_work to get its result."
-_CONFIRM = "Omit to see the plan. Then repeat the call with the confirm value from the response."
+_STILL_RUNNING_HINT = "The operation is still running. Call files_show_work to get its result."
+_CONFIRM_DESCRIPTION = (
+    "Omit to see the plan. Then repeat the call with the confirm value from the response."
+)
 
 
 @dataclass(frozen=True)
@@ -56,9 +58,9 @@ class Tool:
                 fields |= {
                     n: (field.annotation, field) for n, field in body if n not in _PLAN_FIELDS
                 }
-                if _ROWS in file_fields(parameter.annotation):
-                    is_required = parameter.annotation.model_fields[_ROWS].is_required()
-                    fields[_ROWS] = (
+                if _ROWS_FIELD in file_fields(parameter.annotation):
+                    is_required = parameter.annotation.model_fields[_ROWS_FIELD].is_required()
+                    fields[_ROWS_FIELD] = (
                         list[dict[str, Any]] | str | None,
                         ... if is_required else None,
                     )
@@ -66,7 +68,7 @@ class Tool:
                 default = ... if parameter.default is parameter.empty else parameter.default
                 fields[name] = (parameter.annotation, default)
         if self.operation.changes:
-            fields["confirm"] = (str, Field("", description=_CONFIRM))
+            fields["confirm"] = (str, Field("", description=_CONFIRM_DESCRIPTION))
         bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
         allows_extra = any(body.model_config.get("extra") == "allow" for body in bodies)
         config = ConfigDict(extra="allow" if allows_extra else "forbid")
@@ -92,15 +94,19 @@ class Tool:
     def _execute(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
-        if isinstance(body, dict) and _ROWS in self._file_fields and body.get(_ROWS) is not None:
-            file = body[_ROWS]
+        if (
+            isinstance(body, dict)
+            and _ROWS_FIELD in self._file_fields
+            and body.get(_ROWS_FIELD) is not None
+        ):
+            file = body[_ROWS_FIELD]
             if isinstance(file, list):
-                upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS: file})
+                upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS_FIELD: file})
                 file = upload["file"]
-            is_single_file = not self.operation.accepts_many_files(_ROWS)
+            is_single_file = not self.operation.accepts_many_files(_ROWS_FIELD)
             arguments = {
                 **arguments,
-                "request": {**body, _ROWS: file if is_single_file else [file]},
+                "request": {**body, _ROWS_FIELD: file if is_single_file else [file]},
             }
         result = run(self.operation, **arguments)
         if not self.operation.is_long_running:
@@ -111,7 +117,7 @@ class Tool:
         while not (state := run(files_and_work.show_work, work=response["work"]))["ended"]:
             if monotonic() >= deadline:
                 return RunningToolCall(
-                    work=response["work"], progress=state["progress"], next=_STILL_RUNNING
+                    work=response["work"], progress=state["progress"], next=_STILL_RUNNING_HINT
                 )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
@@ -150,7 +156,7 @@ class Tool:
                 n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")
             }
             return dict(run(project_operations.plan, wanted=desired_state))
-        dry_run_arguments = self._with_body(arguments, "dry_run", True)
+        dry_run_arguments = self._with_body_field(arguments, "dry_run", True)
         return {} if dry_run_arguments is None else {"trial": self._execute(run, dry_run_arguments)}
 
     def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
@@ -159,10 +165,10 @@ class Tool:
         ``position`` is the catalog position at planning time, used to detect concurrent changes.
         """
         if position.isdecimal():
-            return self._with_body(arguments, "planned_at", int(position)) or arguments
-        return self._with_body(arguments, "dry_run", False) or arguments
+            return self._with_body_field(arguments, "planned_at", int(position)) or arguments
+        return self._with_body_field(arguments, "dry_run", False) or arguments
 
-    def _with_body(
+    def _with_body_field(
         self, arguments: Mapping[str, Any], field: str, value: Any
     ) -> Mapping[str, Any] | None:
         """Returns the arguments with a body field set, or None if there is no such field."""

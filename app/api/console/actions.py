@@ -10,8 +10,8 @@ from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from tondo.app.access.roles import Role
 from tondo.app.api.callers import Callers
-from tondo.app.api.console.rendering import CONSOLE_PATH, page, redirect_to
-from tondo.app.api.console.sessions import COOKIE, Sessions, check_same_origin
+from tondo.app.api.console.rendering import CONSOLE_PATH, redirect_to, render_page
+from tondo.app.api.console.sessions import COOKIE, SessionStore, check_same_origin
 from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.errors import TondoError
@@ -31,7 +31,7 @@ Form = Annotated[dict[str, str], Depends(_parse_form)]
 @routes.get("/sign-in")
 def sign_in_page(next: str = "") -> HTMLResponse:
     """Renders the sign-in form."""
-    return page("sign-in", None, next=next)
+    return render_page("sign-in", None, next=next)
 
 
 @routes.post("/sign-in")
@@ -41,9 +41,9 @@ def sign_in(request: Request, form: Form) -> Response:
     callers: Callers = request.app.state.callers
     header, next_path = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
     try:
-        _ = callers.by_key(header) or callers.by_sign_on(header)
+        _ = callers.authenticate_key(header) or callers.authenticate_sign_on(header)
     except TondoError as error:
-        return page("sign-in", None, 401, problem=error.what, next=next_path)
+        return render_page("sign-in", None, 401, problem=error.what, next=next_path)
     return _start_session(request, header, next_path)
 
 
@@ -53,7 +53,7 @@ def enter(request: Request, ticket: str = "") -> Response:
     header = _sessions(request).redeem(ticket)
     if header is None:
         problem = "The link has expired or was already used. Run tondo console again."
-        return page("sign-in", None, 401, problem=problem, next="")
+        return render_page("sign-in", None, 401, problem=problem, next="")
     return _start_session(request, header)
 
 
@@ -93,6 +93,6 @@ def _start_session(request: Request, header: str, next_path: str = "") -> Redire
     return response
 
 
-def _sessions(request: Request) -> Sessions:
-    sessions: Sessions = request.app.state.sessions
+def _sessions(request: Request) -> SessionStore:
+    sessions: SessionStore = request.app.state.sessions
     return sessions

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from tondo.app.api.recent_metrics import Labels, MetricLine
 from tondo.app.diagnostics.service.dashboards import MetricDescription
-from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.policy.service_levels import SloCounts
 from tondo.app.slo.service.ledger import SPAN
 from tondo.features.durations import MINUTE
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
@@ -84,7 +84,7 @@ def merge_lines(lines: Iterable[MetricLine], group_by: Callable[[Labels], str]) 
     ]
 
 
-def slo_charts(history: Sequence[tuple[int, Counts]], now: int) -> list[Chart]:
+def slo_charts(history: Sequence[tuple[int, SloCounts]], now: int) -> list[Chart]:
     """Charts a model's request rate and the fractions of failed and late requests."""
     history = [(at, each) for at, each in history if at + SPAN <= now]
     rates = [(at, each.requests / (SPAN / MINUTE)) for at, each in history]
@@ -98,7 +98,7 @@ def slo_charts(history: Sequence[tuple[int, Counts]], now: int) -> list[Chart]:
     return [chart for chart in charts if chart is not None]
 
 
-def panels(
+def build_metric_charts(
     metrics: Mapping[str, MetricDescription], lines: Mapping[str, Sequence[MetricLine]]
 ) -> Iterator[Chart]:
     """Yields a chart for each metric that has data."""

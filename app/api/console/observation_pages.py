@@ -7,15 +7,15 @@ from fastapi.responses import HTMLResponse
 from typing_extensions import TypedDict
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api.console.charts import panels, time_chart
+from tondo.app.api.console.charts import build_metric_charts, time_chart
 from tondo.app.api.console.drift_table import drift_counts, drift_table
 from tondo.app.api.console.lineage_picture import layout_lineage
-from tondo.app.api.console.rendering import page
+from tondo.app.api.console.rendering import render_page
 from tondo.app.api.listing import list_resource_page
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.api.routing import Caller, PlatformDep, Routes
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.discovery import routes as discovery_routes
 from tondo.app.erasure import routes as erasure_routes
@@ -45,7 +45,9 @@ class _StreamSummary(TypedDict):
 def metrics(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the platform's recent metrics."""
     groups = {name: metric_charts(request, platform, name, who) for name in known_metrics()}
-    return page("metrics", who, groups={name: charts for name, charts in groups.items() if charts})
+    return render_page(
+        "metrics", who, groups={name: charts for name, charts in groups.items() if charts}
+    )
 
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -54,7 +56,7 @@ def streams(platform: PlatformDep, who: Caller) -> HTMLResponse:
     rows = [
         {**each, **_summarize_stream(each)} for each in stream_routes.list_streams(platform, who)
     ]
-    return page("streams", who, rows=rows)
+    return render_page("streams", who, rows=rows)
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER, response_class=HTMLResponse)
@@ -74,7 +76,7 @@ def stream(request: Request, platform: PlatformDep, who: Caller, source: str) ->
         )
     ]
     charts = [chart for chart in candidates if chart is not None]
-    return page("stream", who, **status, **_summarize_stream(status), charts=charts)
+    return render_page("stream", who, **status, **_summarize_stream(status), charts=charts)
 
 
 @routes.add("GET", "/drift", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -86,18 +88,18 @@ def drift(platform: PlatformDep, who: Caller, after: str = "") -> HTMLResponse:
             **document,
             "course": drift_counts(monitoring_routes.drift(platform, document["metadata"]["name"])),
         }
-        for document in map(document_of, stored)
+        for document in map(to_resource_document, stored)
     ]
-    return page("drift", who, rows=rows, next=cursor)
+    return render_page("drift", who, rows=rows, next=cursor)
 
 
 @routes.add("GET", "/drift/{monitor}", Role.VIEWER, response_class=HTMLResponse)
 def monitor(platform: PlatformDep, who: Caller, monitor: str, segment: str = "") -> HTMLResponse:
     """Renders a monitor's feature and score drift, by segment and over time."""
     with platform.catalog() as catalog:
-        document = document_of(catalog.get("Monitor", monitor))
+        document = to_resource_document(catalog.get("Monitor", monitor))
     checks = monitoring_routes.drift(platform, monitor)
-    return page("monitor", who, **document, **drift_table(checks, segment))
+    return render_page("monitor", who, **document, **drift_table(checks, segment))
 
 
 @routes.add("GET", "/llm", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -108,7 +110,7 @@ def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
         metric_charts(request, platform, _LLM_METRIC_GROUP, who),
     )
     if not config.exists():
-        return page("llm", who, models=[])
+        return render_page("llm", who, models=[])
     from tondo.app.llm.service.assembly import describe_models, load_config  # needs the llm extra
 
     models, spend = (
@@ -116,13 +118,13 @@ def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
         llm_operations.spend(platform, who, unlimited=True),
     )
     costs = llm_operations.costs(platform, who)
-    return page("llm", who, models=models, spend=spend, used=costs, charts=charts)
+    return render_page("llm", who, models=models, spend=spend, used=costs, charts=charts)
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def erasures(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders all erasures, newest first."""
-    return page("erasures", who, rows=erasure_routes.erasures(platform, who))
+    return render_page("erasures", who, rows=erasure_routes.erasures(platform, who))
 
 
 @routes.add("GET", "/erasures/{erasure}", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -130,7 +132,7 @@ def proof(platform: PlatformDep, who: Caller, erasure: str) -> HTMLResponse:
     """Renders the proof of erasure for one erasure request."""
     for record in erasure_routes.erasures(platform, who):
         if record["erasure"] == erasure:
-            return page("proof", who, proof=record)
+            return render_page("proof", who, proof=record)
     raise NotFound(f"erasure {erasure!r} not found", "Choose an erasure from the list.")
 
 
@@ -138,7 +140,7 @@ def proof(platform: PlatformDep, who: Caller, erasure: str) -> HTMLResponse:
 def lineage(platform: PlatformDep, who: Caller, of: str) -> HTMLResponse:
     """Renders a node's upstream and downstream lineage."""
     graph = discovery_routes.lineage(platform, who, of)
-    return page("lineage", who, **graph, picture=layout_lineage(graph))
+    return render_page("lineage", who, **graph, picture=layout_lineage(graph))
 
 
 def metric_charts(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
@@ -147,7 +149,9 @@ def metric_charts(request: Request, platform: Platform, group: str, who: Identit
     group_label_count = 1 if group == _LLM_METRIC_GROUP else 0  # chart each provider separately
     metrics = known_metrics()[group]
     lines = visible_lines(recent, platform, who, metrics, group_label_count)
-    return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
+    return list(
+        build_metric_charts({name: metrics[name] for name in metrics if name in lines}, lines)
+    )
 
 
 def _summarize_stream(stream: StreamedSource) -> _StreamSummary:

@@ -14,14 +14,14 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.console.charts import merge_lines, time_chart
 from tondo.app.api.console.deployment_charts import build_deployment_charts
 from tondo.app.api.console.lineage_picture import layout_lineage
-from tondo.app.api.console.rendering import TEMPLATE_DIR, page
+from tondo.app.api.console.rendering import TEMPLATE_DIR, render_page
 from tondo.app.api.listing import list_resource_page
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.audit.results import ProjectAuditEntry
 from tondo.app.audit.service.log import latest_changes
-from tondo.app.catalog.deployment_status import progress_of
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.deployment_status import progress_from_status
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
@@ -53,7 +53,7 @@ from tondo.app.operations.project_lookup import (
 )
 from tondo.app.resources.operations import visible_events
 from tondo.app.runs.operations import list_runs
-from tondo.app.slo.policy.service_levels import RECENT, percent
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, percent
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.results import DeadLetterReason
 from tondo.app.streams.service.overview import dead_letters
@@ -79,7 +79,7 @@ def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
     slo_rows = [each for each in measure_models(platform) if can_view(each.deployment.project)]
     unhealthy = (each.data() for each in slo_rows if each.health.state != "ok")
-    return page(
+    return render_page(
         "home",
         who,
         needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy),
@@ -95,7 +95,7 @@ def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def changes(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders recent changes, newest first."""
-    return page("changes", who, changes=_visible_changes(platform, who, _MAX_EVENTS))
+    return render_page("changes", who, changes=_visible_changes(platform, who, _MAX_EVENTS))
 
 
 @routes.add("GET", "/deployments", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -113,12 +113,12 @@ def deployments(
             "health": health.get(entry.resource.name),
             "project": entry.resource.project,
             "phase": entry.status.phase,
-            "version": (primary := progress_of(entry.status).pushed) and primary.version,
+            "version": (primary := progress_from_status(entry.status).pushed) and primary.version,
             "message": getattr(entry.status.condition("Ready"), "message", ""),
         }
         for entry in stored
     ]
-    return page("deployments", who, rows=rows, find=find, next=cursor)
+    return render_page("deployments", who, rows=rows, find=find, next=cursor)
 
 
 @routes.add("GET", "/deployments/{deployment}", Role.VIEWER, response_class=HTMLResponse)
@@ -130,7 +130,7 @@ def deployment(platform: PlatformDep, who: Caller, deployment: str) -> HTMLRespo
     spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
     rollout = deployment_operations.rollout(platform, who, deployment)
     versions = {each for each in (rollout["current"], rollout["candidate"]) if each is not None}
-    return page(
+    return render_page(
         "deployment",
         who,
         charts=build_deployment_charts(platform, name, spec, versions, events),
@@ -153,7 +153,7 @@ def models(platform: PlatformDep, who: Caller, find: str = "", after: str = "") 
         problem = str(error.what)
     rows, extra_rows = rows[:_PAGE_SIZE], rows[_PAGE_SIZE:]
     cursor = f"{rows[-1]['family']}:{rows[-1]['version']}" if extra_rows else ""
-    return page("models", who, rows=rows, find=find, problem=problem, next=cursor)
+    return render_page("models", who, rows=rows, find=find, problem=problem, next=cursor)
 
 
 @routes.add("GET", "/models/{reference}", Role.VIEWER, response_class=HTMLResponse)
@@ -170,7 +170,7 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
     test_metrics = [
         m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]
     ]
-    return page(
+    return render_page(
         "model",
         who,
         name=name,
@@ -198,7 +198,7 @@ def features(
     )
     end = offset + _PAGE_SIZE
     next_offset = end if results["total"] > end else 0
-    return page(
+    return render_page(
         "features",
         who,
         rows=results["features"],
@@ -215,7 +215,7 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
     statistics = description["statistics"]["features"] if "statistics" in description else []
     graph = discovery_routes.lineage(platform, who, f"feature/{view}:*")
     source = description.get("source")
-    return page(
+    return render_page(
         "feature",
         who,
         **{"statistics": None, "entity": None, **description},
@@ -246,7 +246,7 @@ def runs(
     """Renders the training runs."""
     end = offset + _PAGE_SIZE
     rows = list_runs(platform, who, limit=end + 1)
-    return page("runs", who, rows=rows[offset:end], next=end if len(rows) > end else 0)
+    return render_page("runs", who, rows=rows[offset:end], next=end if len(rows) > end else 0)
 
 
 @routes.add("GET", "/automation", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -257,9 +257,9 @@ def automation(platform: PlatformDep, who: Caller, after: str = "") -> HTMLRespo
     )
     rows = [
         {**each, "said": [c["message"] for c in each["status"]["conditions"] if c["message"]]}
-        for each in map(document_of, stored)
+        for each in map(to_resource_document, stored)
     ]
-    return page("automation", who, rows=rows, next=cursor)
+    return render_page("automation", who, rows=rows, next=cursor)
 
 
 @routes.add("GET", "/experiments/{experiment}", Role.VIEWER, response_class=HTMLResponse)
@@ -287,7 +287,7 @@ def prediction(
         if model:
             require_visible(who, platform, {"family": model})
         rows = monitoring_routes.latest_predictions(platform, model, _PAGE_SIZE) if model else []
-        return page("prediction", who, id="", models=models, model=model, rows=rows)
+        return render_page("prediction", who, id="", models=models, model=model, rows=rows)
     id, record, explanation, problem, explain_error = id.strip(), None, None, "", ""
     try:
         record = monitoring_routes.prediction_record(platform, who, id, recompute) if id else None
@@ -299,7 +299,7 @@ def prediction(
         )
     except TondoError as error:
         explain_error = error.what
-    return page(
+    return render_page(
         "prediction",
         who,
         id=id,
@@ -319,7 +319,7 @@ def script() -> FileResponse:
 
 def _busiest_families(platform: Platform, who: Identity) -> list[str]:
     """Returns the caller's visible model families, by descending traffic in the last hour."""
-    counts = SloLedger(platform.home.levels).recent_counts(RECENT, platform.clock.now())
+    counts = SloLedger(platform.home.levels).recent_counts(RECENT_WINDOW, platform.clock.now())
     projects, requests = projects_by_family(platform), Counter[str]()
     with platform.catalog() as catalog:
         for resource in catalog.resources("Deployment"):

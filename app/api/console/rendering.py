@@ -31,7 +31,7 @@ _PARENT_PAGES = {"home": "", "lineage": "features", "monitor": "drift", "proof":
 """The menu item to highlight for templates whose names don't match a page."""
 
 
-def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> HTMLResponse:
+def render_page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> HTMLResponse:
     """Renders a console page. Templates can call ``may(role, project)`` to check permissions."""
     paths = {path for group in _PAGES.values() for path in group}
     context = {
@@ -47,14 +47,14 @@ def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> 
     return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SECURITY_HEADERS})
 
 
-def link(*parts: str) -> str:
+def console_link(*parts: str) -> str:
     """Returns the path of a console page."""
     return "/".join([CONSOLE_PATH, *(quote(part, safe="") for part in parts)])
 
 
 def redirect_to(*parts: str) -> RedirectResponse:
     """Redirects to a console page after a form submission."""
-    return RedirectResponse(link(*parts), 303)
+    return RedirectResponse(console_link(*parts), 303)
 
 
 _SECURITY_HEADERS = {

@@ -23,7 +23,7 @@ class _Credential:
     until: int
 
 
-class Sessions:
+class SessionStore:
     """An in-memory session store. A session's key is validated again on every request.
 
     A ticket is a single-use token that lets an authenticated caller open a browser session.

@@ -18,7 +18,7 @@ _READ_ONLY_POSTS = re.compile(
     r"/api/2\.0/mlflow/([\w-]+/search|registered-models/get-latest-versions"
     r"|artifacts/presigned-download-url)"
 )
-_LOGGING = re.compile(
+_LOGGING_ROUTES = re.compile(
     r"POST /api/2\.0/mlflow/runs/(create|update|set-tag|outputs|log-[\w-]+)"
     r"|(POST|PATCH) /api/2\.0/mlflow/logged-models(/.*)?"
     r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
@@ -37,16 +37,16 @@ _AUDITED_FIELDS = ("version", "stage", "archive_existing_versions", "new_name", 
 """The audited fields. Descriptions, tag values and source URLs may be secret and are omitted."""
 
 
-def is_read(method: str, path: str) -> bool:
+def is_read_request(method: str, path: str) -> bool:
     """Checks whether a request is read-only."""
     return method in ("GET", "HEAD") or (
         method == "POST" and bool(_READ_ONLY_POSTS.fullmatch(path))
     )
 
 
-def is_logging(method: str, path: str) -> bool:
+def is_logging_request(method: str, path: str) -> bool:
     """Checks whether a request only logs data, such as metrics, to an MLflow run."""
-    return bool(_LOGGING.fullmatch(f"{method} {path}"))
+    return bool(_LOGGING_ROUTES.fullmatch(f"{method} {path}"))
 
 
 def describe_write(

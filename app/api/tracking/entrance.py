@@ -22,8 +22,8 @@ from tondo.app.api.entrance import App, Message, Receive, Scope, Send
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.audit import (
     describe_write,
-    is_logging,
-    is_read,
+    is_logging_request,
+    is_read_request,
     parse_json_object,
     record_response,
 )
@@ -76,7 +76,7 @@ class Tracking:
             await self._mlflow(scope, receive, send)
             return
         path, headers = scope["path"].removeprefix(PREFIX), Headers(scope=scope)
-        who, is_write = None, not is_read(scope["method"], path)
+        who, is_write = None, not is_read_request(scope["method"], path)
         try:
             who = await run_in_threadpool(self._authenticate, headers)
             project = _resolve_project(who, headers.get(_WORKSPACE_HEADER, ""))
@@ -108,7 +108,7 @@ class Tracking:
             mlflow_scope, receive = await with_default_experiment(mlflow_scope, receive, default_id)
         if not is_write:
             await self._mlflow(mlflow_scope, receive, send)
-        elif is_logging(scope["method"], path):
+        elif is_logging_request(scope["method"], path):
             await self._forward_logging(mlflow_scope, receive, send, project, who.name)
         else:
             await self._forward_write(mlflow_scope, receive, send, project)
@@ -125,7 +125,9 @@ class Tracking:
         if self._callers.is_auth_disabled:
             require_local_host(headers.get("host", "").encode() or b"no host")
         authorization = headers.get("authorization", "")
-        return self._callers.by_key(authorization) or self._callers.by_sign_on(authorization)
+        return self._callers.authenticate_key(authorization) or self._callers.authenticate_sign_on(
+            authorization
+        )
 
     async def _ensure_workspace(self, project: str) -> str:
         """Returns a project's workspace, creating it in MLflow on first use."""
@@ -165,7 +167,7 @@ class Tracking:
         def audit_and_forward() -> list[Message]:  # in a thread, so it survives a disconnect
             with audit_attempt(self._platform, *entry) as attempt:
                 messages = from_thread.run(self._forward, scope, replay)
-                record_response(attempt, scope["path"], messages[0]["status"], _body(messages))
+                record_response(attempt, scope["path"], messages[0]["status"], _join_body(messages))
             return messages
 
         try:
@@ -183,13 +185,13 @@ class Tracking:
         messages = await self._forward(scope, receive)
         if (status := messages[0]["status"]) >= 400:
             summary = f"{scope['method']}: {responses.get(status, status)}"
-            reason = str(parse_json_object(_body(messages)).get("error_code", ""))
+            reason = str(parse_json_object(_join_body(messages)).get("error_code", ""))
             failure = Refusal(
                 actor, MLFLOW, PREFIX + scope["path"], summary, reason, is_denied=False
             )
             self._refusals.add(failure)
         elif scope["path"] == _UPDATE_RUN_PATH and status == 200:
-            info = orjson.loads(_body(messages))["run_info"]
+            info = orjson.loads(_join_body(messages))["run_info"]
             if info["status"] in _TERMINAL_STATUSES:
                 await self._record_finished_run(info["run_id"], project)
         for message in messages:
@@ -242,7 +244,7 @@ def _resolve_project(who: Identity, requested_project: str) -> str:
     return projects[0]
 
 
-def _body(messages: Iterable[Message]) -> bytes:
+def _join_body(messages: Iterable[Message]) -> bytes:
     return b"".join(each.get("body", b"") for each in messages)
 
 

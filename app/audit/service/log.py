@@ -19,19 +19,19 @@ from tondo.app.audit.results import (
     ProjectAuditEntry,
     WatchedChange,
 )
-from tondo.app.audit.service.record_marks import MARK, find_truncated_logs
+from tondo.app.audit.service.record_marks import CHECKPOINT_ACTION, find_truncated_logs
 from tondo.app.audit.service.rows import (
     attribute_to_trainers,
     change_row,
     entry_row,
     event_row,
-    later_outcomes,
+    latest_outcomes,
     merge_attempts,
 )
 from tondo.app.catalog.event_chain import SEAL
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.store import PHASE, Catalog, Event
-from tondo.app.control.service import KEY
+from tondo.app.control.service import KEY_KIND
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import ACCESS, AuditChange
 from tondo.app.installation.audit_log.record import (
@@ -52,7 +52,7 @@ START, NOW = "start", "now"
 _CURSOR = r"(\d{1,18})\.(\d{1,18})"
 _TOKEN = re.compile(f"{_CURSOR}-{_CURSOR}(?:-{_CURSOR})?", re.ASCII)
 """Matches a resume token: three cursors, or two if an older release issued it."""
-_AUDIT_ONLY_KINDS = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
+_AUDIT_ONLY_KINDS = (ACCESS, "Job", KEY_KIND, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
 """The kinds that appear in the audit log but not in the catalog."""
 _POLL_SECONDS = 0.5
 _MAX_SCAN_ENTRIES = 20_000
@@ -75,7 +75,7 @@ def changes(
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = attribute_to_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=start)
-        outcomes = later_outcomes(events, catalog.list("Rule"))
+        outcomes = latest_outcomes(events, catalog.list("Rule"))
     event_rows = [
         event_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)
     ]
@@ -117,7 +117,7 @@ def _normalize_subject(text: str) -> str:
 def is_deliberate_change(event: Event) -> bool:
     """Checks whether an event is a requested change, as opposed to a status or internal update."""
     is_run_update = event.kind == "Run" and event.action == "update"
-    return event.action not in (PHASE, SEAL, MARK) and not is_run_update
+    return event.action not in (PHASE, SEAL, CHECKPOINT_ACTION) and not is_run_update
 
 
 def verify(platform: Platform) -> list[AuditLogVerification]:
@@ -128,7 +128,7 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
     covered.
     """
     rows = list[AuditLogVerification]()
-    checks = {"catalog": _check_catalog, "models": _check_models}
+    checks = {"catalog": _check_catalog, "models": _check_model_registry}
     if platform.home.changes.exists():
         checks["other changes"] = _check_change_log
     for log, check in checks.items():
@@ -154,7 +154,7 @@ def _check_catalog(platform: Platform) -> tuple[int, str | None]:
     return verification.events, format_time(verification.since) if verification.since else None
 
 
-def _check_models(platform: Platform) -> tuple[int, str | None]:
+def _check_model_registry(platform: Platform) -> tuple[int, str | None]:
     with platform.gallery() as gallery:
         return cast(Audit, gallery).verify(), None
 
@@ -212,7 +212,7 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
     changes: list[WatchedChange] = []
     for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
         cursors[log] = position
-        if row["action"] not in (SEAL, MARK):
+        if row["action"] not in (SEAL, CHECKPOINT_ACTION):
             changes.append({"token": _format_token(cursors), "at": format_time(at), **row})
     return {"changes": changes, "next": _format_token(cursors)}
 
@@ -229,7 +229,9 @@ def latest_changes(
     Each entry includes its resource's ``project`` at the time, or "" if that was not recorded.
     """
     key_changes = [
-        change for change in merge_attempts(_recent_changes(platform.home)) if change.kind == KEY
+        change
+        for change in merge_attempts(_recent_changes(platform.home))
+        if change.kind == KEY_KIND
     ]
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit, depth = cast(Audit, gallery), 2 * limit
@@ -238,7 +240,7 @@ def latest_changes(
             entries = attribute_to_trainers(
                 catalog, audit.entries(after=max(0, audit.position() - depth))
             )
-            outcomes = later_outcomes(events, catalog.list("Rule"))
+            outcomes = latest_outcomes(events, catalog.list("Rule"))
             changes = [
                 (*event_row(event, outcomes.get(event.position, "")), event.data.get("project", ""))
                 for event in filter(is_deliberate_change, events)

@@ -14,7 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.genai_gateway.records.chain import last_line
 
-MARK = "mark"
+CHECKPOINT_ACTION = "mark"
 """The action of a checkpoint event."""
 _RECORDS = "records"
 
@@ -28,7 +28,7 @@ def checkpoint_audit_logs(platform: Platform) -> None:
     note = {
         "kind": PLATFORM,
         "name": _RECORDS,
-        "action": MARK,
+        "action": CHECKPOINT_ACTION,
         "what": orjson.dumps(checkpoints).decode(),
     }
     with control(platform, "tondo up") as commands:
@@ -38,7 +38,11 @@ def checkpoint_audit_logs(platform: Platform) -> None:
 def find_truncated_logs(platform: Platform) -> Iterator[str]:
     """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
-        marks = [event for event in catalog.events(PLATFORM, _RECORDS) if event.action == MARK]
+        marks = [
+            event
+            for event in catalog.events(PLATFORM, _RECORDS)
+            if event.action == CHECKPOINT_ACTION
+        ]
     checkpoints = orjson.loads(marks[-1].data["order"]) if marks else {}
     for name, (end, digest) in checkpoints.items():
         path = platform.home.root / name

@@ -31,7 +31,7 @@ _RUN_OUTCOMES = {
     run_status.CANCELLED: CANCELLED,
 }
 _RULE_FAILED = "failed"
-_KEY = "Key"
+_KEY_KIND = "Key"
 
 
 def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
@@ -44,7 +44,7 @@ def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
         what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
     subject, reason = f"{event.kind}/{event.name}", event.data.get("reason", "")
     outcome = outcome or _outcome_of(event)
-    return event.at, _row(event.actor, event.action, subject, what, reason, outcome)
+    return event.at, _build_row(event.actor, event.action, subject, what, reason, outcome)
 
 
 def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
@@ -56,7 +56,9 @@ def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
         what = f"version {data['from'] or 'none'} -> {data['to'] or 'none'}"
     elif "labels" in data:
         what = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
-    return entry.at, _row(entry.actor, entry.action, subject, what, data.get("reason", ""), DONE)
+    return entry.at, _build_row(
+        entry.actor, entry.action, subject, what, data.get("reason", ""), DONE
+    )
 
 
 def attribute_to_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[AuditEntry]:
@@ -82,11 +84,11 @@ def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
     action = change.action + FAILED_SUFFIX * needs_suffix
     count_text = f"{change.count:,} times" if change.count > 1 else ""
     what = ", ".join(filter(None, (change.what, count_text)))
-    row = _row(change.actor, action, subject, what, change.reason, change.outcome)
+    row = _build_row(change.actor, action, subject, what, change.reason, change.outcome)
     return change.at, {**row, "count": change.count}
 
 
-def later_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> Mapping[int, str]:
+def latest_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> Mapping[int, str]:
     """Returns the latest outcome of each training run and rule decision.
 
     Each key is the position of the event that started the run or decision.
@@ -151,10 +153,10 @@ def _outcome_of(event: Event) -> str:
     if event.kind == "Rule" and event.data.get("order") == _RULE_FAILED:
         return FAILED
     # Earlier releases logged key changes here before attempting them.
-    return NOT_RECORDED if event.kind == _KEY else DONE
+    return NOT_RECORDED if event.kind == _KEY_KIND else DONE
 
 
-def _row(
+def _build_row(
     actor: str, action: str, subject: str, what: str, reason: str, outcome: str
 ) -> AuditedAction:
     return {

@@ -9,7 +9,7 @@ from typing import TypeVar
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.ownership import OwnershipHistory
-from tondo.app.control.service import KEY
+from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
@@ -19,9 +19,9 @@ from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 
 Entry = TypeVar("Entry", bound=AuditLogEntry)
-_ACTOR_VISIBLE_PREFIXES = ("Job/", f"{KEY}/", "Prompt/", "Work/")
+_ACTOR_VISIBLE_PREFIXES = ("Job/", f"{KEY_KIND}/", "Prompt/", "Work/")
 """Subjects whose project may be unknown. Callers can always see their own entries for these."""
-_REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
+_REQUEST_SUBJECT = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
 """Matches the subject of a rejected serving request, and captures the requested resource."""
 
 
@@ -48,13 +48,13 @@ def visible_entries(
             and at >= key_created_at
         ):
             return True
-        if request := _REQUEST.match(subject):
+        if request := _REQUEST_SUBJECT.match(subject):
             # Only for the project's own keys, so that other key names are not revealed.
             project = history.project_at(request[1], at)
             is_own_key = entry["actor"].startswith(f"key:{project}/")
             return bool(project) and is_own_key and who.may(Role.OWNER, project)
         project = _project_of(history, subject, at)
-        role = Role.OWNER if subject.startswith(f"{KEY}/") else Role.VIEWER
+        role = Role.OWNER if subject.startswith(f"{KEY_KIND}/") else Role.VIEWER
         return bool(project) and who.may(role, project)
 
     return [redact_entry(who, entry) for entry in entries if is_visible(entry)]
@@ -75,7 +75,7 @@ def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:
         return history.project_at(f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", at)
     if kind == MLFLOW:
         return name.partition("/")[0]
-    if kind in (KEY, "Prompt"):  # both are named PROJECT/NAME
+    if kind in (KEY_KIND, "Prompt"):  # both are named PROJECT/NAME
         return project_of_key(name)
     project = history.project_at(subject, at)
     if kind == "Run" and not project:

@@ -15,7 +15,7 @@ MISSED_AFTER = 10 * MINUTE
 
 
 @dataclass(frozen=True, slots=True)
-class Begin:
+class StartRun:
     """The decision to start a run now."""
 
     why: str
@@ -35,7 +35,7 @@ class Wait:
     why: str
 
 
-Decision = Begin | Skip | Wait
+Decision = StartRun | Skip | Wait
 
 
 def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) -> Decision:
@@ -51,11 +51,11 @@ def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) 
         return Wait(f"the next run is at {format_time(due)}")
     last_due = latest_time(spec.cron, spec.timezone, due, now)
     if now - last_due < MISSED_AFTER:
-        return Begin(f"a run was due at {format_time(last_due)}")
+        return StartRun(f"a run was due at {format_time(last_due)}")
     missed = f"the run at {format_time(last_due)} was missed"
     if spec.missed == "skip":
         return Skip(f"{missed}; the schedule skips missed runs")
-    return Begin(f"{missed}; starting a catch-up run")
+    return StartRun(f"{missed}; starting a catch-up run")
 
 
 def decide_by_changes(
@@ -71,7 +71,7 @@ def decide_by_changes(
     latest run, and ``last_trained`` is the start of the latest run that was not killed.
     """
     if last_started is None:
-        return Begin("the schedule has never run")
+        return StartRun("the schedule has never run")
     changed_inputs = [
         name for name, at in changes.items() if last_trained is None or at > last_trained
     ]
@@ -79,4 +79,4 @@ def decide_by_changes(
         return Wait("nothing has changed since the last run")
     if now < last_started + spec.cool_down:
         return Wait(f"cooling down until {format_time(last_started + spec.cool_down)}")
-    return Begin(f"{', '.join(changed_inputs)} changed")
+    return StartRun(f"{', '.join(changed_inputs)} changed")

@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertStore
 from tondo.app.automation.service.feed import Firing
-from tondo.app.automation.service.happenings import RULE, Registry
+from tondo.app.automation.service.happenings import RULE, AuditedRegistry
 from tondo.app.catalog.production import was_champion
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_status import gate_failure
-from tondo.app.catalog.specs import CHAMPION, reference_of
+from tondo.app.catalog.specs import CHAMPION, parse_version_reference
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.control.warnings.replacement import replacement_warning
@@ -26,7 +26,7 @@ from tondo.app.runs.service.request import RunRequest
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 
-Train = Callable[[RunRequest], None]
+TrainCallback = Callable[[RunRequest], None]
 """A callback that starts a training run. It does nothing if the job already exists."""
 
 
@@ -35,10 +35,10 @@ class RuleActions:
     """Executes rule actions. ``is_heard`` is true if an alert receiver is configured."""
 
     catalog: Catalog
-    gallery: Registry
+    gallery: AuditedRegistry
     commands: ControlService
     alerts: AlertStore
-    train: Train
+    train: TrainCallback
     clock: Clock
     is_heard: bool
 
@@ -96,7 +96,9 @@ class RuleActions:
     def _deploy(self, rule: Resource, firing: Firing) -> str:
         """Updates the deployments that are pinned to a version number."""
         deployments = self._deployments(rule, firing)
-        references = {each.address: reference_of(each.spec["version"]) for each in deployments}
+        references = {
+            each.address: parse_version_reference(each.spec["version"]) for each in deployments
+        }
         numbers = {name: number for name, number in references.items() if isinstance(number, int)}
         pinned = [each for each in deployments if each.address in numbers]
         if not pinned:
@@ -186,7 +188,9 @@ class RuleActions:
     def _was_pinned(self, deployment: Resource, firing: Firing) -> bool:
         """Returns whether a deployment was previously pinned to the version."""
         specs = [e.was.spec for e in self.catalog.events("Deployment", deployment.name) if e.was]
-        past_targets = [(spec["family"], reference_of(spec["version"])) for spec in specs]
+        past_targets = [
+            (spec["family"], parse_version_reference(spec["version"])) for spec in specs
+        ]
         return (firing.family, firing.version) in past_targets
 
     def _has_retired(self, rule: Resource, firing: Firing, deployment: Resource) -> bool:

@@ -12,14 +12,14 @@ from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.training import run_here, submit
+from tondo.app.runs.service.training import run_in_process, submit
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.splits import RollingSplit
 
 
 @dataclass(frozen=True, slots=True)
-class Backfill:
+class BackfillPlan:
     """A backfill plan: the scheduled times (UTC µs) to train for."""
 
     platform: Platform
@@ -37,7 +37,7 @@ class Backfill:
             why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
         )
-        train = run_here if self.platform.cluster() is None else submit
+        train = run_in_process if self.platform.cluster() is None else submit
         try:
             result = train(self.platform, request, advance)
         except Cancelled:
@@ -54,7 +54,7 @@ class Backfill:
         }
 
 
-def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> Backfill:
+def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> BackfillPlan:
     """Plans a backfill of the schedule over a time range.
 
     Raises BadInput if the schedule is never due in the range, or all runs would be identical.
@@ -62,7 +62,7 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     """
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
-        running = catalog.in_phase("Run", *ACTIVE_PHASES)
+        running = catalog.list_by_phase("Run", *ACTIVE_PHASES)
     if spec.view:
         hint = f"Run: tondo features materialize {spec.view}"
         raise BadInput(f"Schedule/{schedule} does not train a model", hint)
@@ -84,4 +84,4 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             f"{spec.family} has no rolling split, so every run would train on the same data",
             "Use a RollingSplit, whose periods are relative to the run's scheduled time.",
         )
-    return Backfill(platform, schedule, spec, tuple(times))
+    return BackfillPlan(platform, schedule, spec, tuple(times))

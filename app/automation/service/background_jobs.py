@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from tondo.app.catalog.deployment_status import IN_STAGE
+from tondo.app.catalog.deployment_status import STAGED_ROLLOUT_PHASES
 from tondo.app.catalog.experiment_status import RUNNING
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.catalog.store import Catalog
@@ -29,7 +29,7 @@ _MIN_BACKOFF, _MAX_BACKOFF = MINUTE, 30 * MINUTE
 _STUCK_HOURS = 6
 
 
-class Jobs(Protocol):
+class BackgroundJobRunner(Protocol):
     """Runs commands as background jobs, identified by kind and subject."""
 
     def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
@@ -45,7 +45,7 @@ class BackgroundJobs:
 
     platform: Platform
     catalog: Catalog
-    jobs: Jobs
+    jobs: BackgroundJobRunner
     needs_snapshot: Callable[[], bool]
 
     def start(self, kind: JobKind, subject: str = "") -> bool:
@@ -98,7 +98,7 @@ class BackgroundJobs:
             return self.needs_snapshot()
         if record.kind == "rollout":
             stored = self.catalog.find("Deployment", record.subject)
-            return stored is not None and stored.status.phase in IN_STAGE
+            return stored is not None and stored.status.phase in STAGED_ROLLOUT_PHASES
         stored = self.catalog.find("Experiment", record.subject)
         if stored is None or stored.status.phase != RUNNING:
             return False

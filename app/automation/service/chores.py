@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
-from tondo.app.catalog.deployment_status import IN_STAGE, progress_of
+from tondo.app.catalog.deployment_status import STAGED_ROLLOUT_PHASES, progress_from_status
 from tondo.app.catalog.experiment_status import RUNNING, stored_experiment_state
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import ACTIVE_PHASES
@@ -17,7 +17,7 @@ from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.jobs.ray_jobs import open_jobs
+from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
 from tondo.app.retries import backoff
 from tondo.app.runs.service.run_folder import is_run_active
 from tondo.app.runs.service.runs import close_lost_run
@@ -35,11 +35,11 @@ _MIN_BACKOFF, _LOST_JOB_BACKOFF = MINUTE, 5 * MINUTE
 """The initial backoff after a failure, and after a monitor job that recorded no result."""
 _log = logging.getLogger("tondo.control")
 
-Chore = Callable[[], bool | None]
+PeriodicTask = Callable[[], bool | None]
 """A periodic task, which returns whether it started any work."""
 
 
-class Chores:
+class PeriodicTasks:
     """Runs periodic tasks at their intervals (µs). An interval of 0 disables a task.
 
     Each task first runs a quarter of its interval after startup, so it does not slow down startup
@@ -50,7 +50,7 @@ class Chores:
     def __init__(
         self,
         clock: Clock,
-        chores: Mapping[str, tuple[int, Chore]],
+        chores: Mapping[str, tuple[int, PeriodicTask]],
         report: Callable[[str, Exception | None], None] = lambda name, error: None,
     ) -> None:
         self._clock = clock
@@ -171,7 +171,7 @@ class AdaptationScheduler:
     def __call__(self) -> bool:
         """Starts rebalancing the first experiment that is due. Returns whether a job started."""
         now = self.clock.now()
-        for stored in self.catalog.in_phase("Experiment", RUNNING):
+        for stored in self.catalog.list_by_phase("Experiment", RUNNING):
             name, spec = stored.resource.name, ExperimentSpec.model_validate(stored.resource.spec)
             since = max(
                 stored_experiment_state(stored.status).shares(spec)[-1][0], self._last.get(name, 0)
@@ -197,9 +197,9 @@ class RolloutCheckScheduler:
     def __call__(self) -> bool:
         """Starts a comparison for the first rollout that is due. Returns whether a job started."""
         now = self.clock.now()
-        for stored in self.catalog.in_phase("Deployment", *IN_STAGE):
+        for stored in self.catalog.list_by_phase("Deployment", *STAGED_ROLLOUT_PHASES):
             name, spec = stored.resource.name, DeploymentSpec.model_validate(stored.resource.spec)
-            progress = progress_of(stored.status)
+            progress = progress_from_status(stored.status)
             stage = stage_at(spec.rollout, progress.stage)
             since = max(progress.began, self._last.get(name, 0))
             if (
@@ -215,7 +215,7 @@ class RolloutCheckScheduler:
 def close_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     """Finalizes runs whose process has died. Returns whether any were found."""
     cutoff = platform.clock.now() - _STARTUP_GRACE
-    runs = [run for run in catalog.in_phase("Run", *ACTIVE_PHASES) if run.updated_at < cutoff]
+    runs = [run for run in catalog.list_by_phase("Run", *ACTIVE_PHASES) if run.updated_at < cutoff]
     inactive_runs = [
         run for run in runs if not is_run_active(platform.home.training / run.resource.name)
     ]
@@ -223,7 +223,7 @@ def close_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     if not inactive_runs or cluster is None:
         return False
     # Some shared file systems do not expose locks to other machines.
-    active_jobs = open_jobs(cluster)
+    active_jobs = unfinished_jobs(cluster)
     lost_runs = [
         run.resource.name for run in inactive_runs if run.resource.spec["job"] not in active_jobs
     ]

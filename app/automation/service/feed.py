@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
-from tondo.app.automation.service.happenings import Registry, RuleEvent, RuleEventLog
+from tondo.app.automation.service.happenings import AuditedRegistry, RuleEvent, RuleEventLog
 from tondo.app.catalog.cron import latest_time, times_after
 from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.selecting import FamilyScope, family_scopes, is_pattern, rule_applies_to
@@ -75,7 +75,7 @@ class RuleEventFeed:
     """Reads the event logs from each rule's cursor."""
 
     catalog: Catalog
-    gallery: Registry
+    gallery: AuditedRegistry
     logs: Mapping[str, RuleEventLog]
     clock: Clock
     _positions: dict[tuple[Key, str], int] = field(default_factory=dict)
@@ -113,7 +113,9 @@ class RuleEventFeed:
         if (log_id, after) not in self._pages:
             self._pages[log_id, after] = log.after(after, PAGE_SIZE)
         page = self._pages[log_id, after]
-        matches = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
+        matches = [
+            h for h in page if h.event == spec.when and self.applies_to(rule, spec, h.family)
+        ]
         end = page[-1].position if page else after
         if len(page) < PAGE_SIZE:
             end = max(end, self._latest[log_id])  # the page may include newer entries
@@ -125,7 +127,7 @@ class RuleEventFeed:
         key = rule_key(rule), cursor.event
         self._positions[key] = max(cursor.position, self._positions.get(key, 0))
 
-    def selects(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
+    def applies_to(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
         """Returns whether a rule applies to a family."""
         project = rule.resource.project
         needs_scopes = bool(spec.labels) or (project != "" and is_pattern(spec.given))
@@ -150,7 +152,7 @@ class RuleEventFeed:
                 return (), cursor
             due = latest_time(spec.cron, spec.timezone, next_due, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
-        pending = [family for family in families if self.selects(rule, spec, family)]
+        pending = [family for family in families if self.applies_to(rule, spec, family)]
         text = f"was due for a scheduled check at {format_time(due)}"
         end = replace(cursor, position=due, family="")
         events = [

@@ -17,7 +17,7 @@ RULE: Final = "rule"
 """The kind of alert that rules raise. Such alerts never trigger rules."""
 
 
-class Registry(Gallery, Audit, Protocol):
+class AuditedRegistry(Gallery, Audit, Protocol):
     """A model registry that also exposes its audit log."""
 
 

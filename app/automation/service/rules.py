@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from tondo.app.alerts.service.book import AlertStore
-from tondo.app.automation.service.actions import RuleActions, Train
+from tondo.app.automation.service.actions import RuleActions, TrainCallback
 from tondo.app.automation.service.feed import (
     Firing,
     Key,
@@ -23,13 +23,13 @@ from tondo.app.automation.service.feed import (
     rule_key,
     scope_of,
 )
-from tondo.app.automation.service.happenings import Registry, RuleEvent, event_logs
+from tondo.app.automation.service.happenings import AuditedRegistry, RuleEvent, event_logs
 from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.version_facts import facts_of
+from tondo.app.catalog.version_facts import condition_variables
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
@@ -56,11 +56,11 @@ _log = logging.getLogger("tondo.control")
 
 
 @dataclass(slots=True)
-class Rules:
+class RuleEngine:
     """The rule engine. Drift rules are excluded, because monitor checks evaluate them."""
 
     catalog: Catalog
-    gallery: Registry
+    gallery: AuditedRegistry
     feed: RuleEventFeed
     act: RuleActions
     clock: Clock
@@ -146,7 +146,7 @@ class Rules:
         if firing is None or spec.dry_run:
             return False
         is_same = (spec.then, spec.alias) == (firing.then, firing.alias)
-        return is_same and self.feed.selects(rule, spec, firing.family)
+        return is_same and self.feed.applies_to(rule, spec, firing.family)
 
     def _decide(
         self, rule: StoredResource, spec: RuleSpec, event: RuleEvent
@@ -171,7 +171,9 @@ class Rules:
         now, reason = self.clock.now(), f"{version.name} {event.text}"
         if spec.only_if:
             champion = self._find_champion(version, spec)
-            outcome = evaluate(spec.only_if, facts_of(version, champion, now, event.alert))
+            outcome = evaluate(
+                spec.only_if, condition_variables(version, champion, now, event.alert)
+            )
             reason += f"; {outcome.text}" if outcome.text else ""
             if not outcome.holds:
                 return f"{reason}, so the only_if condition is not met"
@@ -301,12 +303,12 @@ class Rules:
 
 
 def create_rule_engine(
-    platform: Platform, catalog: Catalog, gallery: Registry, train: Train
-) -> Rules:
+    platform: Platform, catalog: Catalog, gallery: AuditedRegistry, train: TrainCallback
+) -> RuleEngine:
     """Creates the rule engine for the process that owns the catalog and registry."""
     clock, alerts = platform.clock, AlertStore(platform.home.alerts)
     commands = ControlService(catalog, gallery, platform.table_sizes)
     has_receiver = platform.settings.alerts.has_receiver
     actions = RuleActions(catalog, gallery, commands, alerts, train, clock, has_receiver)
     feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alerts), clock)
-    return Rules(catalog, gallery, feed, actions, clock)
+    return RuleEngine(catalog, gallery, feed, actions, clock)

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.automation.policy.schedules import (
-    Begin,
     Decision,
     Skip,
+    StartRun,
     Wait,
     decide_by_changes,
     decide_by_time,
@@ -42,17 +42,17 @@ from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import resolve
 from tondo.training.gallery import Gallery, read_reference
 
-Start = Callable[[RunRequest], None]
+StartJobCallback = Callable[[RunRequest], None]
 _log = logging.getLogger("tondo.control")
 
 
 @dataclass(frozen=True, slots=True)
-class Schedules:
+class TrainingScheduler:
     """Reconciles training schedules, using the ``start`` callback to submit jobs."""
 
     platform: Platform
     catalog: Catalog
-    start: Start
+    start: StartJobCallback
 
     def __call__(self) -> bool:
         """Starts the runs that are due; returns whether any started."""
@@ -85,11 +85,11 @@ class Schedules:
         is_timed = not isinstance(decision, Wait)
         if isinstance(decision, Wait) and not running:
             decision = self._check_changes(spec, scheduled_runs, decision, now)
-        if isinstance(decision, Begin) and (quota_error := quotas.over(spec.family)):
+        if isinstance(decision, StartRun) and (quota_error := quotas.over(spec.family)):
             decision, is_timed = Wait(quota_error), False
         if is_timed:
             due = next(times_after(spec.cron, spec.timezone, now), None)
-        is_due = isinstance(decision, Begin)
+        is_due = isinstance(decision, StartRun)
         run = self._create_run(schedule, spec, decision.why, now) if is_due else None
         # Store the next due time before starting the job, so that it cannot start twice.
         current = run.resource.name if run else running
@@ -209,7 +209,7 @@ def _build_status(
     missed = schedule.status.condition("Skipped")
     if isinstance(decision, Skip):
         missed = Condition("Skipped", True, "Missed", decision.why, at=now)
-    if missed is not None and not isinstance(decision, Begin):
+    if missed is not None and not isinstance(decision, StartRun):
         conditions.append(missed)
     detail: dict[str, Any] = {
         "next": None if due is None else format_time(due),

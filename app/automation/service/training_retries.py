@@ -39,7 +39,7 @@ class TrainingRetries:
     def __call__(self) -> bool:
         """Starts the retries that are due. Returns whether any started."""
         failed = [
-            r for r in self.catalog.in_phase("Run", FAILED) if r.status.detail.get("transient")
+            r for r in self.catalog.list_by_phase("Run", FAILED) if r.status.detail.get("transient")
         ]
         has_started = False
         for family in sorted({run.resource.spec["model"] for run in failed}):

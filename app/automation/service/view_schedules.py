@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tondo.app.automation.policy.schedules import Begin, Wait, decide_by_time
+from tondo.app.automation.policy.schedules import StartRun, Wait, decide_by_time
 from tondo.app.automation.service.schedules import due_time, error_status
 from tondo.app.catalog.cron import times_after
 from tondo.app.catalog.resources import Condition, Status, StoredResource
@@ -22,7 +22,7 @@ from tondo.features.system.clock import Clock
 _BUSY = "Materializing"
 
 
-class Materializations(Protocol):
+class MaterializationRunner(Protocol):
     """Starts and tracks materialization jobs."""
 
     def start(self, view: str) -> bool:
@@ -33,12 +33,12 @@ class Materializations(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class ViewSchedules:
+class ViewScheduler:
     """Starts scheduled materialization jobs and updates each schedule's status."""
 
     catalog: Catalog
     clock: Clock
-    jobs: Materializations
+    jobs: MaterializationRunner
 
     def __call__(self) -> bool:
         """Starts the jobs that are due, oldest first; returns whether any started."""
@@ -67,12 +67,12 @@ class ViewSchedules:
         decision = decide_by_time(spec, due, f"for {spec.view}" if is_busy else "", now)
         retry, retries = _next_retry(schedule, outcome, now)
         if isinstance(decision, Wait) and retry is not None and now >= retry:
-            decision = Begin("the last job timed out or was interrupted")
-        if isinstance(decision, Begin) and not self.jobs.start(spec.view):
+            decision = StartRun("the last job timed out or was interrupted")
+        if isinstance(decision, StartRun) and not self.jobs.start(spec.view):
             decision = Wait("another view is being materialized")
         if not isinstance(decision, Wait):
             due = next(times_after(spec.cron, spec.timezone, now), None)
-        is_busy = is_busy or isinstance(decision, Begin)
+        is_busy = is_busy or isinstance(decision, StartRun)
         phase = _BUSY if is_busy else "Waiting"
         conditions = [Condition(_BUSY, is_busy, phase, decision.why), *([last] if last else [])]
         detail: dict[str, Any] = {
@@ -89,7 +89,7 @@ class ViewSchedules:
         )
         status = Status(schedule.generation, phase, timestamped_conditions, detail)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
-        return isinstance(decision, Begin)
+        return isinstance(decision, StartRun)
 
 
 def _last_run_condition(

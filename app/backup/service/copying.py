@@ -23,7 +23,7 @@ from tondo.app.times import format_time
 
 HOME = "home"
 """The subfolder of a backup that holds the copied files."""
-BACKUP_MANIFEST, DIGESTS = "backup.json", "SHA256SUMS"
+BACKUP_MANIFEST, DIGESTS_FILE = "backup.json", "SHA256SUMS"
 _FORMAT_VERSION = 1
 _CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
@@ -46,7 +46,7 @@ class CopiedFile(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Copier:
+class BackupCopier:
     """Copies files between folders, and hard-links unchanged files to the previous backup.
 
     ``earlier`` is the previous backup and ``digests`` holds its file digests. ``copied`` collects
@@ -64,7 +64,7 @@ class Copier:
 
         Files that are deleted during the copy are ignored.
         """
-        for path in files_in(self.source, name):
+        for path in files_to_back_up(self.source, name):
             if databases or not _is_database(path):
                 with suppress(FileNotFoundError):
                     self._copy(self.source / path, path)
@@ -116,7 +116,7 @@ def copy_consistently(file: Path, path: str, copy: Path) -> CopiedFile:
     return CopiedFile(digest, copy.stat().st_size, is_whole=is_intact)
 
 
-def files_in(root: Path, name: str) -> Iterator[str]:
+def files_to_back_up(root: Path, name: str) -> Iterator[str]:
     """Yields the relative paths of the files to back up. ``name`` may be a file or a folder."""
     if name in _EXCLUDED:
         return
@@ -127,7 +127,7 @@ def files_in(root: Path, name: str) -> Iterator[str]:
         if not path.name.startswith(".") and (
             path.is_dir() or not path.name.endswith(_TEMPORARY_SUFFIXES)
         ):
-            yield from files_in(root, f"{name}/{path.name}")
+            yield from files_to_back_up(root, f"{name}/{path.name}")
 
 
 def _is_unchanged(file: Path, copy: Path) -> bool:
@@ -179,7 +179,7 @@ def write_backup_manifest(
 ) -> None:
     """Writes the digests in ``sha256sum`` format, then the manifest."""
     lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied.items()))
-    with (folder / DIGESTS).open("w") as file:
+    with (folder / DIGESTS_FILE).open("w") as file:
         file.writelines(lines)
     (folder / BACKUP_MANIFEST).write_bytes(
         orjson.dumps(asdict(manifest), option=orjson.OPT_INDENT_2)
@@ -206,7 +206,7 @@ def read_backup_manifest(folder: Path) -> BackupManifest:
 
 def read_digests(folder: Path) -> dict[str, str]:
     """Returns a backup's file digests, keyed by path relative to the home."""
-    return parse_digests((folder / DIGESTS).read_text())
+    return parse_digests((folder / DIGESTS_FILE).read_text())
 
 
 def parse_digests(text: str) -> dict[str, str]:
@@ -215,7 +215,7 @@ def parse_digests(text: str) -> dict[str, str]:
     return {path: digest for digest, _, path in pairs}
 
 
-def backups_in(folder: Path) -> list[Path]:
+def list_backups(folder: Path) -> list[Path]:
     """Lists the complete backups in a folder, oldest first."""
     return sorted(_complete_backups(folder.iterdir())) if folder.is_dir() else []
 
@@ -225,7 +225,7 @@ def find_backup(path: Path) -> Path:
 
     Raises NotFound if no backup exists there.
     """
-    backups = [*backups_in(path), *_complete_backups([path])]
+    backups = [*list_backups(path), *_complete_backups([path])]
     if not backups:
         raise NotFound(f"no backup found in {path}", "Create one: tondo backup FOLDER")
     return backups[-1]

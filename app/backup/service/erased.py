@@ -8,12 +8,12 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.backup.service.copying import DIGESTS
+from tondo.app.backup.service.copying import DIGESTS_FILE
 
 
 def content_digest(backup: Path) -> str:
     """Returns a digest of a backup's contents, which changes when data is erased from it."""
-    return f"sha256:{hashlib.sha256((backup / DIGESTS).read_bytes()).hexdigest()}"
+    return f"sha256:{hashlib.sha256((backup / DIGESTS_FILE).read_bytes()).hexdigest()}"
 
 
 def undone_erasures(proofs: Path, restored_proofs: Path, backup: Path) -> Iterator[str]:

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from tondo.app.backup.service.copying import (
     HOME,
+    BackupCopier,
     BackupManifest,
-    Copier,
-    backups_in,
     file_timestamp,
+    list_backups,
     read_digests,
     write_backup_manifest,
 )
@@ -75,7 +75,7 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Progress
     with lock_backup_folder(folder):
         backup = _create_backup(platform, home, folder, report)
         if keep is not None and not backup.damaged:
-            for old_backup in backups_in(folder)[:-keep]:
+            for old_backup in list_backups(folder)[:-keep]:
                 shutil.rmtree(old_backup)
     return backup
 
@@ -109,9 +109,9 @@ def _create_backup(
     staging.mkdir(mode=0o700)  # it contains API keys
     try:
         (staging / HOME).mkdir()
-        latest = next(reversed(backups_in(folder)), None)
+        latest = next(reversed(list_backups(folder)), None)
         digests = read_digests(latest) if latest else {}
-        copier = Copier(home, staging / HOME, latest and latest / HOME, digests)
+        copier = BackupCopier(home, staging / HOME, latest and latest / HOME, digests)
         copy_home(platform, copier, report)
         damaged = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
         damaged += _integrity_errors(Home(staging / HOME), platform.clock)
@@ -135,7 +135,7 @@ def _create_backup(
     )
 
 
-def copy_home(platform: Platform, copier: Copier, report: ProgressCallback) -> None:
+def copy_home(platform: Platform, copier: BackupCopier, report: ProgressCallback) -> None:
     """Creates a consistent copy of the Tondo home directory."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)

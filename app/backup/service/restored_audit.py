@@ -21,11 +21,16 @@ import orjson
 
 from tondo.app.audit.results import AuditedAction
 from tondo.app.audit.service.log import is_deliberate_change
-from tondo.app.audit.service.rows import attribute_to_trainers, entry_row, event_row, later_outcomes
+from tondo.app.audit.service.rows import (
+    attribute_to_trainers,
+    entry_row,
+    event_row,
+    latest_outcomes,
+)
 from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import BackupManifest
 from tondo.app.backup.service.restoring import report_row
-from tondo.app.control.service import KEY
+from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.entries import (
     ACCESS,
     DONE,
@@ -41,7 +46,7 @@ from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
 from tondo.training.gallery import Audit
 
-_KEY_KINDS = (KEY, "LlmKey")
+_KEY_KINDS = (KEY_KIND, "LlmKey")
 """The resource kinds that a restore does not roll back."""
 _MUTATING_OUTCOMES = (DONE, INTERRUPTED, NOT_RECORDED)
 """The outcomes of operations that changed state or may have changed it."""
@@ -77,7 +82,7 @@ def preserve_audit_log(
     entries = sorted(
         [*new_changes, *_missing_changes(store_entries, backed_up)], key=attrgetter("at")
     )
-    _append(backup.home.changes, [_mark_undone(each, note) for each in entries])
+    _append_changes(backup.home.changes, [_mark_undone(each, note) for each in entries])
     damaged = [] if is_intact else [home.home.changes.name]
     damaged += _copy_gateway_logs(home, backup)
     return list(_summarize_changes(new_changes, damaged))
@@ -146,7 +151,7 @@ def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
 def _catalog_entries(platform: Platform) -> list[AuditChange]:
     with platform.catalog() as catalog:
         events = catalog.events()
-        outcomes = later_outcomes(events, catalog.list("Rule"))
+        outcomes = latest_outcomes(events, catalog.list("Rule"))
     return [
         _to_audit_change(*event_row(e, outcomes.get(e.position, "")))
         for e in events
@@ -170,7 +175,7 @@ def _to_audit_change(at: int, row: AuditedAction) -> AuditChange:
     return replace(change, outcome=outcome, reason=row["reason"]).sanitize()
 
 
-def _append(path: Path, changes: list[AuditChange]) -> None:
+def _append_changes(path: Path, changes: list[AuditChange]) -> None:
     if not changes:
         return
     path.parent.mkdir(exist_ok=True)

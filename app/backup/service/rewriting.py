@@ -14,8 +14,8 @@ from tondo.app.backup.results import BackupCleanup, ErasedBackup
 from tondo.app.backup.service.copying import (
     BACKUP_MANIFEST,
     HOME,
-    Copier,
-    backups_in,
+    BackupCopier,
+    list_backups,
     read_backup_manifest,
     write_backup_manifest,
 )
@@ -87,7 +87,7 @@ def _erase_in_folder(
         yield {"backup": location, "rows": None, "left": f"the backup path is relative; {hint}"}
         return
     with lock_backup_folder(folder):
-        for backup in backups_in(folder):
+        for backup in list_backups(folder):
             yield _try_rewrite(str(backup), partial(_rewrite_backup, backup, erase, report))
 
 
@@ -149,7 +149,7 @@ def _create_clean_copy(
     if not rows:
         return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
     (clean_copy / HOME).mkdir(parents=True)
-    copier = Copier(home, clean_copy / HOME, None, {})
+    copier = BackupCopier(home, clean_copy / HOME, None, {})
     copy_home(platform, copier, report)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)
     return {"rows": rows, "left": remaining_data, "digest": content_digest(clean_copy)}, clean_copy

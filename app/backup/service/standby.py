@@ -14,17 +14,17 @@ from contextlib import suppress
 from pathlib import Path
 
 from tondo.app.backup.service.copying import (
-    DIGESTS,
+    DIGESTS_FILE,
     BackupManifest,
     CopiedFile,
     copy_consistently,
     file_timestamp,
-    files_in,
+    files_to_back_up,
     parse_digests,
     write_backup_manifest,
 )
 from tondo.app.backup.service.stored import (
-    FILES,
+    FILES_PREFIX,
     list_remote_backups,
     prune_remote_backups,
     upload_manifest,
@@ -67,7 +67,7 @@ class Standby:
         if fingerprints == self._stamps:
             return
         files = {p: c for p, c in self._copied.items() if self._stamps[p] == fingerprints.get(p)}
-        remote_sizes = self._storage.at(FILES).sizes()
+        remote_sizes = self._storage.at(FILES_PREFIX).sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
             for path in fingerprints.keys() - files.keys():
                 with suppress(FileNotFoundError):  # the file was deleted after the scan
@@ -82,14 +82,14 @@ class Standby:
     def _scan_files(self) -> Iterator[tuple[str, FileFingerprint]]:
         root = self._platform.home.root
         for folder in _FOLDERS:
-            for path in files_in(root, folder) if (root / folder).exists() else ():
+            for path in files_to_back_up(root, folder) if (root / folder).exists() else ():
                 with suppress(FileNotFoundError):
                     yield path, _fingerprint(root / path)
 
     def _copy(self, path: str, remote_sizes: Mapping[str, int], copy: Path) -> CopiedFile:
         copied = copy_consistently(self._platform.home.root / path, path, copy)
         if remote_sizes.get(copied.digest) != copy.stat().st_size:
-            self._storage.upload(copy, f"{FILES}/{copied.digest}")
+            self._storage.upload(copy, f"{FILES_PREFIX}/{copied.digest}")
         copy.unlink()
         return copied
 
@@ -130,14 +130,14 @@ def _download_standby_copy(home: Home, settings: Settings) -> str:
     if not latest:
         return ""
     for path, digest in parse_digests(
-        (storage.read(f"{latest}/{DIGESTS}") or b"").decode()
+        (storage.read(f"{latest}/{DIGESTS_FILE}") or b"").decode()
     ).items():
         file = home.root / path
         if not file.exists():
             file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary:
                 temporary.unlink(missing_ok=True)
-                storage.download(f"{FILES}/{digest}", temporary)
+                storage.download(f"{FILES_PREFIX}/{digest}", temporary)
                 temporary.chmod(0o600)
     return latest
 

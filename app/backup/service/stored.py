@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tondo.app.backup.service.copying import (
     BACKUP_MANIFEST,
-    DIGESTS,
+    DIGESTS_FILE,
     HOME,
     parse_digests,
     read_digests,
@@ -25,7 +25,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 
-FILES = "files"
+FILES_PREFIX = "files"
 _FILE_SCHEME = "file://"
 
 
@@ -71,7 +71,7 @@ def download_backup(platform: Platform, url: str, report: ProgressCallback) -> I
     with _scratch_folder(platform, "fetched") as scratch:
         folder = scratch / name
         folder.mkdir()
-        for part in (DIGESTS, BACKUP_MANIFEST):
+        for part in (DIGESTS_FILE, BACKUP_MANIFEST):
             content = root.read(f"{name}/{part}")
             if content is None:
                 raise DamagedData(f"the backup is missing {part}", "Use another backup.")
@@ -81,7 +81,7 @@ def download_backup(platform: Platform, url: str, report: ProgressCallback) -> I
             report("download", number, len(digests))
             copy = folder / HOME / path
             copy.parent.mkdir(parents=True, exist_ok=True)
-            root.download(f"{FILES}/{digest}", copy)
+            root.download(f"{FILES_PREFIX}/{digest}", copy)
         yield folder
 
 
@@ -100,14 +100,14 @@ def _scratch_folder(platform: Platform, name: str) -> Iterator[Path]:
 
 def _upload(storage: Storage, folder: Path, report: ProgressCallback) -> int:
     """Uploads the missing files, then the manifest. Returns the number of new bytes."""
-    sizes = storage.at(FILES).sizes()  # a killed upload leaves an empty file on Azure
+    sizes = storage.at(FILES_PREFIX).sizes()  # a killed upload leaves an empty file on Azure
     digests, new_bytes = read_digests(folder), 0
     for number, (path, digest) in enumerate(digests.items()):
         report("upload", number, len(digests))
         file = folder / HOME / path
         size = file.stat().st_size
         if sizes.get(digest) != size:
-            storage.upload(file, f"{FILES}/{digest}")
+            storage.upload(file, f"{FILES_PREFIX}/{digest}")
             sizes[digest] = size
             new_bytes += size
     upload_manifest(storage, folder.name, folder)
@@ -116,7 +116,7 @@ def _upload(storage: Storage, folder: Path, report: ProgressCallback) -> int:
 
 def upload_manifest(storage: Storage, name: str, folder: Path) -> None:
     """Uploads a backup's digests and manifest, which commits the backup."""
-    for part in (DIGESTS, BACKUP_MANIFEST):
+    for part in (DIGESTS_FILE, BACKUP_MANIFEST):
         storage.write(f"{name}/{part}", (folder / part).read_bytes())
 
 
@@ -125,35 +125,35 @@ def replace_remote_backup(
 ) -> None:
     """Replaces a remote backup with a local copy. A complete backup exists at all times."""
     _upload(storage, folder, report)
-    _remove(storage, name)
+    _remove_backup(storage, name)
     upload_manifest(storage, name, folder)
-    _remove(storage, folder.name)
+    _remove_backup(storage, folder.name)
 
 
-def _remove(storage: Storage, name: str) -> None:
+def _remove_backup(storage: Storage, name: str) -> None:
     storage.remove(f"{name}/{BACKUP_MANIFEST}")
     storage.remove(name)
 
 
 def prune_remote_backups(storage: Storage, keep: int) -> None:
     """Deletes all but the latest ``keep`` backups, then any unreferenced files."""
-    if all(storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)[-keep:]):
+    if all(storage.read(f"{name}/{DIGESTS_FILE}") for name in list_remote_backups(storage)[-keep:]):
         for name in list_remote_backups(storage)[:-keep]:
-            _remove(storage, name)
+            _remove_backup(storage, name)
         remove_unreferenced_files(storage)
 
 
 def remove_unreferenced_files(storage: Storage) -> None:
     """Deletes files that no backup references. Does nothing if any file list is missing."""
-    listings = [storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)]
+    listings = [storage.read(f"{name}/{DIGESTS_FILE}") for name in list_remote_backups(storage)]
     if not all(listings):
         return
     referenced_digests = {
         digest for text in listings if text for digest in parse_digests(text.decode()).values()
     }
-    for file in storage.at(FILES).found():
+    for file in storage.at(FILES_PREFIX).found():
         if file.base_name not in referenced_digests:
-            storage.remove(f"{FILES}/{file.base_name}")
+            storage.remove(f"{FILES_PREFIX}/{file.base_name}")
 
 
 def _locate_backup(url: str) -> tuple[Storage, str]:

@@ -69,7 +69,7 @@ def _copy_data(source: Platform, target: Platform, report: ProgressCallback) -> 
     for definition in source.library().sources():
         for partition in range(definition.partitions if definition.stream else 0):
             partition_key = str(definition.stream), partition
-            target.snapshots(*partition_key).take_over(source.snapshots(*partition_key))
+            target.snapshots(*partition_key).copy_latest_from(source.snapshots(*partition_key))
     report("registry", 0, 0)
     source.copy_gallery(target)
 

@@ -71,7 +71,7 @@ def capacity(
     from tondo.app.capacity.service.measured import load_measurements
     from tondo.app.capacity.service.plan import make_plan
     from tondo.app.capacity.service.prices import load_prices
-    from tondo.app.capacity.service.serving import FEATURES, VIEWS
+    from tondo.app.capacity.service.serving import BENCHMARK_FEATURES, BENCHMARK_VIEWS
     from tondo.app.capacity.service.workload import Workload
     from tondo.app.installation.settings import load_settings
     from tondo.app.times import read_duration
@@ -83,7 +83,7 @@ def capacity(
     load = Workload(
         predictions_per_s=predictions_per_s,
         features=features,
-        views=views or min(features, math.ceil(features * VIEWS / FEATURES)),
+        views=views or min(features, math.ceil(features * BENCHMARK_VIEWS / BENCHMARK_FEATURES)),
         entities=entities,
         exponent=skew,
         hit_rate=hit_rate,

@@ -29,7 +29,9 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
          _format_price(cost, prices), row.decided_by]
         for row, cost in zip(plan.nodes, plan.monthly, strict=True)
     ])  # fmt: skip
-    yield from _format_table("READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _reads(load, plan))
+    yield from _format_table(
+        "READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _read_load_rows(load, plan)
+    )
     yield ""
     yield (
         f"STORAGE  at most {_format_bytes(plan.storage_bytes)} in the lake after "
@@ -52,7 +54,7 @@ def _format_table(
     yield from align_columns([[name, *columns], *rows])
 
 
-def _reads(load: Workload, plan: Plan) -> list[list[str]]:
+def _read_load_rows(load: Workload, plan: Plan) -> list[list[str]]:
     cache, store = plan.replicas.reads.cache, plan.replicas.reads.store
     rate = load.predictions_per_s
     return [

@@ -14,11 +14,11 @@ from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 GB, DAY_S = 1e9, 86_400
-_VERSIONS = 2
+_VERSIONS_PER_VIEW = 2
 """Versions stored per view: the current version, plus the previous or next."""
 _MAX_DISK_UTILIZATION = 0.5
 """Maximum disk utilization, since compaction may double the space used."""
-_AGGREGATIONS = 5
+_BENCHMARK_AGGREGATIONS = 5
 """The number of features per entity in the stream benchmark."""
 
 
@@ -46,7 +46,7 @@ def serving_nodes(
     object_store_bytes: int,
 ) -> NodeGroup:
     """Sizes serving nodes at one core per replica or worker, plus one for HAProxy and Ray."""
-    node, workers = prices.nodes["serving"], _stream_workers(load, benchmarks)
+    node, workers = prices.nodes["serving"], _count_stream_workers(load, benchmarks)
     processes = replicas.number + workers
     process_bytes = benchmarks["serving.replica_memory_bytes"]
     process_bytes += load.models * load.model_bytes / replicas.number
@@ -66,7 +66,7 @@ def serving_nodes(
     )
 
 
-def _stream_workers(load: Workload, benchmarks: Measurements) -> int:
+def _count_stream_workers(load: Workload, benchmarks: Measurements) -> int:
     """Returns the number of stream workers needed, at one core each."""
     if not load.events_per_s:
         return 0
@@ -104,9 +104,9 @@ def store_nodes(
     write_us = load.events_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
     cpus = (read_us + write_us * number) / 1e6
     # The benchmark measured five aggregations. Scale linearly for larger views.
-    scale = max(1.0, load.features / load.views / _AGGREGATIONS)
+    scale = max(1.0, load.features / load.views / _BENCHMARK_AGGREGATIONS)
     entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
-    size = load.entities * load.views * entity_bytes * _VERSIONS * number
+    size = load.entities * load.views * entity_bytes * _VERSIONS_PER_VIEW * number
     nodes_by_resource = {
         "CPU": cpus / TARGET_LOAD / node.cpus,
         "disk": size / _usable_disk_bytes(node),

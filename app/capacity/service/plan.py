@@ -22,7 +22,7 @@ from tondo.app.capacity.service.serving import ReplicaEstimate, plan_replicas
 from tondo.app.capacity.service.workload import Workload
 from tondo.app.installation.settings import ServingSettings, Settings
 
-_RAY_NODES = 2_000
+_MAX_RAY_NODES = 2_000
 """The largest cluster size that Ray is tested with.
 
 https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md
@@ -132,8 +132,8 @@ def _find_bottlenecks(
             _SPLIT_HINT,
         ),
         Bottleneck(
-            "the nodes of a Ray cluster", nodes / _RAY_NODES,
-            f"Ray is tested with up to {_RAY_NODES:,} nodes",
+            "the nodes of a Ray cluster", nodes / _MAX_RAY_NODES,
+            f"Ray is tested with up to {_MAX_RAY_NODES:,} nodes",
             _SPLIT_HINT,
         ),
     ]  # fmt: skip

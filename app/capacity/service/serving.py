@@ -10,7 +10,7 @@ from tondo.app.capacity.service.measured import Measurements
 from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
-FEATURES, VIEWS = 28, 5
+BENCHMARK_FEATURES, BENCHMARK_VIEWS = 28, 5
 """The number of features and views per prediction in the serving benchmark."""
 REPLICA_CACHE_S, SHARED_CACHE_S = 60.0, 300.0
 """The defaults of ``online.cache_s`` and ``online.shared_cache_s``."""
@@ -79,7 +79,7 @@ def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
     requests, the total is scaled up, which gives an upper bound.
     """
     total_us = benchmarks["serving.replicas_cpu_us_per_prediction"]
-    scale = max(load.features / FEATURES, load.views / VIEWS)
+    scale = max(load.features / BENCHMARK_FEATURES, load.views / BENCHMARK_VIEWS)
     if scale >= 1:
         return total_us * scale
     return total_us - benchmarks["serving.steps_us.features"] * (1 - scale)

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import platform, use_config
 from tondo.app.terminal.output import note, say
 from tondo.app.terminal.progress import progress
@@ -48,7 +48,7 @@ def up(
         await_stop(platform().home)
         down()
     else:
-        show_next()
+        suggest_next_command()
 
 
 def restart(

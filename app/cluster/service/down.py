@@ -11,15 +11,15 @@ from collections.abc import Callable
 import psutil
 
 from tondo.app.cluster.service.head import haproxy_folder, is_starting
-from tondo.app.cluster.service.processes import processes_of, terminate_processes
+from tondo.app.cluster.service.processes import cluster_processes, terminate_processes
 from tondo.app.errors import Unavailable
 from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt, flush_audit_log
 from tondo.app.installation.cluster import (
     Cluster,
     connect,
+    is_same_process,
     read_cluster,
     running_cluster,
-    same_process,
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -120,7 +120,7 @@ def _run_shutdown_steps(
     stopping Ray will interrupt to ``open_jobs``.
     """
     from tondo.app.cluster.service.loop.on_ray import add_replica_counts, flush_and_stop
-    from tondo.app.installation.jobs.ray_jobs import open_user_jobs, stop_chores
+    from tondo.app.installation.jobs.ray_jobs import stop_chores, unfinished_user_jobs
     from tondo.app.slo.service.front_doors import flush_proxy_counts, has_reporting_proxies
     from tondo.app.slo.service.ledger import SloLedger
     from tondo.serving.on_ray import end_other_services, stop_answering
@@ -142,7 +142,7 @@ def _run_shutdown_steps(
             on_saved(_SLO_COUNTS)
     with contextlib.suppress(Exception):
         if cluster.owned:  # stopping Ray kills all its jobs
-            open_jobs += open_user_jobs(cluster)
+            open_jobs += unfinished_user_jobs(cluster)
         else:
             stop_chores(cluster)
     with contextlib.suppress(Exception):
@@ -154,10 +154,10 @@ def tear_down_cluster(home: Home, cluster: Cluster) -> int:
 
     Returns the number of processes stopped. Raises Unavailable if any are still running.
     """
-    count = len(processes_of(cluster))
-    if same_process(cluster.pid, cluster.started_at):
+    count = len(cluster_processes(cluster))
+    if is_same_process(cluster.pid, cluster.started_at):
         terminate_processes([psutil.Process(cluster.pid)], _GRACE_SECONDS)
-    survivors = terminate_processes(processes_of(cluster), grace_s=5.0)
+    survivors = terminate_processes(cluster_processes(cluster), grace_s=5.0)
     if survivors:
         pids = ", ".join(str(process.pid) for process in survivors)
         raise Unavailable(f"these processes did not stop: {pids}", "Inspect them with ps.")

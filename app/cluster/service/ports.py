@@ -43,7 +43,7 @@ def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
 def check_ports(settings: Settings) -> None:
     """Raises Conflict if a required port is in use. The error identifies the process using it."""
     for required in required_ports(settings):
-        if not is_free(required.port, required.host):
+        if not is_port_free(required.port, required.host):
             raise Conflict(
                 f"port {required.port}, for {required.purpose}, is in use by "
                 f"{describe_port_owner(required.port)}",
@@ -51,7 +51,7 @@ def check_ports(settings: Settings) -> None:
             )
 
 
-def is_free(port: int, host: str = "127.0.0.1") -> bool:
+def is_port_free(port: int, host: str = "127.0.0.1") -> bool:
     """Returns whether a port is available for listening."""
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # A port with connections only in TIME_WAIT is free.
@@ -76,7 +76,7 @@ def free_port() -> int:
     """
     while True:
         port = random.randrange(20_000, 32_768)
-        if is_free(port):
+        if is_port_free(port):
             return port
 
 

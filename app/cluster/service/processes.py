@@ -16,7 +16,7 @@ from tondo.app.installation.settings import CLUSTER_VARIABLE
 _KILL_TIMEOUT_S = 10.0
 
 
-def processes_of(cluster: Cluster) -> list[psutil.Process]:
+def cluster_processes(cluster: Cluster) -> list[psutil.Process]:
     """Returns all running processes that belong to a cluster.
 
     Processes are matched by session id or by the cluster's environment variable. Both checks are

@@ -181,10 +181,10 @@ def build_replica(home: str, pool: ReplicaGroup) -> Replica:
         os.nice(_LOW_PRIORITY)
     platform = platform_at(Path(home))
     events = ValidatingEventSink(platform, RayEvents(EVENTS, NAMESPACE))
-    return make_replica(platform, RayExporter(), events, pool)
+    return create_replica(platform, RayExporter(), events, pool)
 
 
-def make_replica(
+def create_replica(
     platform: Platform,
     exporter: MetricsExporter,
     events: EventSink | None = None,

@@ -9,7 +9,7 @@ from typing import Any
 
 from tondo.app.catalog.feature_text import format_feature
 from tondo.features.language.expressions import Call, Expr, Lit
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 
 CALENDAR_PARTS = {
     "weekday": range(7),
@@ -24,14 +24,14 @@ _Constraint = tuple[Expr, bool]
 """A condition and its required truth value."""
 
 
-def dead_conditions(expr: Expr) -> Iterator[str]:
+def dead_condition_warnings(expr: Expr) -> Iterator[str]:
     """Yields a warning for each innermost condition that is always true or always false.
 
     The caller prepends the feature name to each warning.
     """
     if not isinstance(expr, Call):
         return
-    if nested_warnings := [text for arg in expr.args for text in dead_conditions(arg)]:
+    if nested_warnings := [text for arg in expr.args for text in dead_condition_warnings(arg)]:
         yield from nested_warnings
     elif expr.op == "and" and not is_satisfiable([(expr, True)]):
         yield (
@@ -45,7 +45,7 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
             "both conditions, use & instead of |."
         )
     elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
-        for values in filter(None, map(_range_of, expr.args)):
+        for values in filter(None, map(_value_range, expr.args)):
             yield (
                 f"has the condition {format_feature(expr)}, which is never true: the "
                 f"value ranges from {values[0]} to {values[-1]}."
@@ -80,7 +80,7 @@ def is_satisfiable(outcomes: Iterable[_Constraint]) -> bool:
     ):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         if len(subjects) == 1:
-            _, constraints = by_subject.setdefault(structure(subjects[0]), (subjects[0], []))
+            _, constraints = by_subject.setdefault(structural_key(subjects[0]), (subjects[0], []))
             constraints.append((call, result))
     return all(_has_solution(subject, constraints) for subject, constraints in by_subject.values())
 
@@ -113,7 +113,7 @@ def _has_solution(subject: Expr, constraints: Sequence[tuple[Call, bool]]) -> bo
         values = ["", *constants, *(f"{each}\0" for each in constants)]
     elif all(isinstance(each, int | float) and abs(each) < 2**53 for each in constants):
         next_values = (math.nextafter(each, math.inf) for each in constants)
-        values = _range_of(subject) or [-math.inf, *constants, *next_values]
+        values = _value_range(subject) or [-math.inf, *constants, *next_values]
     else:
         return True
     return any(
@@ -126,5 +126,5 @@ def _evaluate(call: Call, value: Any) -> bool:
     return first in others if call.op == "is_in" else getattr(operator, call.op)(first, *others)
 
 
-def _range_of(expr: Expr) -> range | None:
+def _value_range(expr: Expr) -> range | None:
     return CALENDAR_PARTS.get(expr.op) if isinstance(expr, Call) else None

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_conditions
+from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_condition_warnings
 from tondo.features.definitions.expecting import Expect
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
@@ -131,7 +131,9 @@ def feature_problems(feature: Feature) -> Iterator[str]:
         expressions = (feature,)
     nodes = (node for expr in expressions for node in walk(expr))
     problems = [text for node in nodes for text in _node_problems(node)]
-    yield from dict.fromkeys(problems or (t for expr in expressions for t in dead_conditions(expr)))
+    yield from dict.fromkeys(
+        problems or (t for expr in expressions for t in dead_condition_warnings(expr))
+    )
 
 
 def _is_accidental_constant(feature: Feature) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
@@ -22,7 +22,7 @@ from tondo.app.terminal.output import (
     note,
     show_one,
 )
-from tondo.app.terminal.shared_options import ProjectOption, reads_files
+from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
@@ -35,7 +35,7 @@ app.command()(stats)
 
 
 @app.command()
-@reads_files
+@with_file_format_options
 def ingest(
     source: Annotated[str, typer.Argument(help="The source to load the rows into.")],
     files: Annotated[list[Path], typer.Argument(help="Files, or folders of files.")],
@@ -76,7 +76,7 @@ def ingest(
     for view in result.get("toMaterialize", ()):
         note(f"new rows for view {view} are not online yet. Run: tondo features materialize {view}")
     show_one(result, output, lambda: _format_ingest_result(result))
-    show_next()
+    suggest_next_command()
 
 
 @app.command()
@@ -109,7 +109,7 @@ def materialize(
                 "include them"
             )
     show_one(result, output, lambda: _format_materialize_result(result))
-    show_next()
+    suggest_next_command()
 
 
 @app.command()

@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list, show_one
-from tondo.app.terminal.shared_options import ProjectOption, reads_files
+from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import PreviewedColumn
@@ -20,7 +20,7 @@ _MAX_CELL_CHARS = 24
 
 def register(features: typer.Typer) -> None:
     """Adds the ``preview`` command to ``tondo features``."""
-    features.command()(reads_files(preview))
+    features.command()(with_file_format_options(preview))
 
 
 def preview(

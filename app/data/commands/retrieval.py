@@ -20,7 +20,7 @@ from tondo.app.terminal.output import (
     show_list,
     show_one,
 )
-from tondo.app.terminal.shared_options import ProjectOption, reads_files, with_options
+from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options, with_options
 
 if TYPE_CHECKING:
     from tondo.app.data.results.joins import JoinSummary, TrainingSetRecord
@@ -90,7 +90,7 @@ AsOfOption = Annotated[
 
 def register(features: typer.Typer) -> None:
     """Adds the ``join`` command to ``tondo features``."""
-    features.command()(reads_files(_with_join_options(join)))
+    features.command()(with_file_format_options(_with_join_options(join)))
 
 
 def join(
@@ -111,7 +111,7 @@ def join(
 
 
 @sets.command()
-@reads_files
+@with_file_format_options
 @_with_join_options
 def create(
     features: FeaturesOption,

@@ -99,7 +99,7 @@ def _format_distribution(feature: FeatureValueStatistics) -> str:
     """Summarizes a feature's distribution as a sparkline, top values or list lengths."""
     rows, parts = feature["rows"], []
     if feature["counts"]:
-        parts.append(bars(feature["counts"]))
+        parts.append(render_sparkline(feature["counts"]))
     if feature["nan"]:
         parts.append(f"NaN {_format_percent(feature['nan'], rows)}")
     parts += [
@@ -116,7 +116,7 @@ def _format_value(value: str | bool) -> str:
     return f"{text[:_MAX_VALUE_CHARS]}…" if len(text) > _MAX_VALUE_CHARS else text or '""'
 
 
-def bars(counts: Sequence[int]) -> str:
+def render_sparkline(counts: Sequence[int]) -> str:
     """Renders counts as a sparkline. Zero counts are rendered as spaces."""
     max_count = max(counts)
     return "".join(_BARS[-(-8 * count // max_count) - 1] if count else " " for count in counts)

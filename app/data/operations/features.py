@@ -10,7 +10,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
 from tondo.app.data.results.statistics import ComputedStatistics
 from tondo.app.data.service import online, outage_snapshots, statistics
-from tondo.app.data.service.caller_features import plan_for
+from tondo.app.data.service.caller_features import resolve_caller_plan
 from tondo.app.data.service.ingest import parse_request_row, validate_request_row
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
@@ -62,7 +62,9 @@ def compute_statistics(
     """Computes and stores statistics of a view's features."""
     with usage():
         time_range = parse_optional_time(request.since), parse_optional_time(request.until)
-    return statistics.compute(platform, platform.library(), view, time_range, request.rows, advance)
+    return statistics.compute_view_statistics(
+        platform, platform.library(), view, time_range, request.rows, advance
+    )
 
 
 @operation("POST", "/snapshots", Role.OPERATOR)
@@ -77,7 +79,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     library = platform.library()
     with usage():
         timestamp = parse_optional_time(request.at)
-        plan = plan_for(platform, who, library, request.features)
+        plan = resolve_caller_plan(platform, who, library, request.features)
         parse_row = parse_request_row if request.text else validate_request_row
         row = parse_row(plan, request.keys, request.request)
     values = online.get_online(platform, plan, row, timestamp, request.explain)

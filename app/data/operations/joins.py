@@ -17,7 +17,11 @@ from tondo.app.data.results.joins import (
     TrainingSetRecord,
 )
 from tondo.app.data.service import retrieval
-from tondo.app.data.service.caller_features import check_readable, library_for, plan_for
+from tondo.app.data.service.caller_features import (
+    build_caller_library,
+    check_readable,
+    resolve_caller_plan,
+)
 from tondo.app.data.service.visibility import record_set_creator, visible_set, visible_sets
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
@@ -114,8 +118,10 @@ def rebuild_set(
 def _plan_join(
     platform: Platform, who: Identity, request: Rows
 ) -> tuple[ServicePlan, retrieval.JoinOptions]:
-    library = library_for(platform, who, request.definitions)
-    plan = plan_for(platform, who, library, request.features, is_applied=not request.definitions)
+    library = build_caller_library(platform, who, request.definitions)
+    plan = resolve_caller_plan(
+        platform, who, library, request.features, is_applied=not request.definitions
+    )
     options = retrieval.JoinOptions(
         spine=_resolve_spine(request),
         time_column=request.time,
@@ -156,7 +162,7 @@ def _resolve_label(
     horizon = read_duration(request.within or _DEFAULT_LABEL_HORIZON)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())
-    return retrieval.label_of(library, plan, ref, horizon, names, bool(request.label_id))
+    return retrieval.resolve_label(library, plan, ref, horizon, names, bool(request.label_id))
 
 
 def _resolve_spine(request: Rows) -> Path | DateRange:

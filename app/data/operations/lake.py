@@ -11,7 +11,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.names import TABLE
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, PublishedTable, TableSnapshot
 from tondo.app.data.service import lake
-from tondo.app.data.service.caller_features import library_for
+from tondo.app.data.service.caller_features import build_caller_library
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.data.service.visibility import table_filter
 from tondo.app.errors import BadInput, NotFound
@@ -19,7 +19,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import scope_to_caller
-from tondo.app.operations.project_lookup import SLASH
+from tondo.app.operations.project_lookup import ESCAPED_SLASH
 from tondo.app.operations.requests import Definitions
 from tondo.features.system.progress import ProgressCallback
 
@@ -46,7 +46,7 @@ def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first."""
-    caller, table = scope_to_caller(platform, who), table.replace(SLASH, "/")
+    caller, table = scope_to_caller(platform, who), table.replace(ESCAPED_SLASH, "/")
     table = batch_table(platform, caller.project, table) or table
     if who.may(Role.VIEWER, EVERYWHERE):
         return lake.history(platform, caller.called(TABLE, table))
@@ -62,7 +62,7 @@ def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: ProgressCallback
 ) -> list[MaintainedTable]:
     """Compacts small files and expires old snapshots. Also runs automatically."""
-    library = library_for(platform, who, request.definitions)
+    library = build_caller_library(platform, who, request.definitions)
     return lake.maintain(platform, library, request.table, request.dry_run, advance)
 
 

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.data.results.loading import FilePreview, IngestResult
-from tondo.app.data.service.caller_features import library_for
+from tondo.app.data.service.caller_features import build_caller_library
 from tondo.app.data.service.ingest import ingest_source
 from tondo.app.data.service.previews import preview_file
 from tondo.app.errors import BadInput, usage
@@ -63,7 +63,7 @@ def preview(
         name = scope_to_caller(platform, who).called("Source", request.source)
         if not request.definitions:
             require_visible(who, platform, {"source": name})
-        source = library_for(platform, who, request.definitions).source(name)
+        source = build_caller_library(platform, who, request.definitions).source(name)
     return preview_file(platform, Path(request.rows), request.written.format, source, request.limit)
 
 
@@ -88,7 +88,7 @@ def ingest(
             )
     return ingest_source(
         platform,
-        library_for(platform, who, request.definitions),
+        build_caller_library(platform, who, request.definitions),
         source,
         [Path(file) for file in request.rows],
         span=span,

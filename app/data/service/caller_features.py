@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.dependents import dependencies_of
 from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
 from tondo.app.catalog.store import Catalog
@@ -20,7 +20,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import service_of
 
 
-def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
+def build_caller_library(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
     """Builds a feature library from the request's definitions, or from the applied definitions."""
     if not definitions:
         return platform.library()
@@ -28,11 +28,11 @@ def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Li
     with platform.catalog() as catalog:
         replaced = catalog.replaced("FeatureView")
     visible = [each for each in replaced if who.may(Role.VIEWER, each.project)]
-    library = library_of(resources, visible)
+    library = build_library(resources, visible)
     return platform.with_table_schemas(library)
 
 
-def plan_for(
+def resolve_caller_plan(
     platform: Platform, who: Identity, library: Library, features: str, is_applied: bool = True
 ) -> ServicePlan:
     """Resolves features to a plan. Features the caller cannot read are reported as not found."""

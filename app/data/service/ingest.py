@@ -65,7 +65,7 @@ class _LoadOptions(TypedDict):
     needed: Mapping[str, DType | None]
 
 
-def plan_of(platform: Platform, library: Library, refs: str) -> ServicePlan:
+def resolve_feature_plan(platform: Platform, library: Library, refs: str) -> ServicePlan:
     """Resolves a service name or ``view:feature,…`` references to a plan."""
     return resolve(library, platform.resolve_features(refs))
 

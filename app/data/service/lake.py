@@ -12,7 +12,7 @@ from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Snapshot, unknown_table
-from tondo.features.offline.training_set import RECORD, load_training_set
+from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.offline.upkeep import (
     MaintenanceResult,
     Retention,
@@ -106,7 +106,7 @@ def maintain(
 
 def referenced_snapshots(platform: Platform) -> frozenset[int]:
     """Returns the ids of the snapshots that training sets and online versions depend on."""
-    folders = [path.parent for path in platform.home.training_sets.glob(f"*/{RECORD}")]
+    folders = [path.parent for path in platform.home.training_sets.glob(f"*/{RECORD_FILE}")]
     snapshots = {
         snapshot for path in folders for snapshot in load_training_set(path).snapshots.values()
     }

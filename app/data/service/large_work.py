@@ -76,7 +76,7 @@ def _cluster_join(cluster: Cluster, platform: Platform, advance: ProgressCallbac
     return join
 
 
-def runner_for(
+def select_runner(
     platform: Platform, job: str, rows: int, advance: ProgressCallback
 ) -> tuple[Runner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.

@@ -22,7 +22,7 @@ from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.streams.service.processors import open_local_processors, running_actor
+from tondo.app.streams.service.processors import get_running_actor, open_local_processors
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -287,7 +287,7 @@ def stale_service_remarks(platform: Platform, service: str) -> list[str]:
     return remarks
 
 
-def land(platform: Platform, library: Library) -> dict[str, int]:
+def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
     """Flushes the streams and the prediction log to the lake.
 
     Returns the row count per stream or table. Does nothing if the platform is not running.
@@ -302,8 +302,8 @@ def land(platform: Platform, library: Library) -> dict[str, int]:
     flush_predictions(platform.settings.serving.places)
     workers = dict.fromkeys(name for each in library.sources() for name in stream_actors(each))
     writers = prediction_writers(ray)
-    calls = [running_actor(ray, name).commit.remote() for name in writers]
-    calls += [running_actor(ray, name).land.remote() for name in workers]
+    calls = [get_running_actor(ray, name).commit.remote() for name in writers]
+    calls += [get_running_actor(ray, name).land.remote() for name in workers]
     return {
         n: _row_count(result)
         for n, result in zip([*writers, *workers], wait_for_actors(ray, calls), strict=True)
@@ -337,9 +337,9 @@ def _flush_stream(cluster: Cluster, source: Source) -> int | None:
     if source.stream is None:
         return None
     ray = connect(cluster)
-    workers = [running_actor(ray, name) for name in stream_actors(source)]
+    workers = [get_running_actor(ray, name) for name in stream_actors(source)]
     if source.topic is None:
-        calls = [running_actor(ray, EVENTS).settled.remote(source.name)]
+        calls = [get_running_actor(ray, EVENTS).settled.remote(source.name)]
     else:
         calls = [worker.settled.remote() for worker in workers]
     watermark = min(wait_for_actors(ray, calls))
@@ -350,7 +350,9 @@ def _flush_stream(cluster: Cluster, source: Source) -> int | None:
 def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Version) -> None:
     ray = connect(cluster)
     names = [stream_actor(str(view.source.stream), p) for p in range(version.partitions)]
-    wait_for_actors(ray, [running_actor(ray, n).start_head.remote(asdict(version)) for n in names])
+    wait_for_actors(
+        ray, [get_running_actor(ray, n).start_head.remote(asdict(version)) for n in names]
+    )
 
 
 def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:

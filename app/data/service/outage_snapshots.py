@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import policies_of
+from tondo.app.catalog.served_models import serving_policies
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import OutageSnapshot
 from tondo.app.data.service.online import materialization_lock
@@ -44,7 +44,7 @@ def take_snapshots(
     return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in reports]
 
 
-def is_due(platform: Platform, library: Library) -> bool:
+def is_snapshot_due(platform: Platform, library: Library) -> bool:
     """Checks whether any tier 1 view's snapshot is missing or more than a day old."""
     store = platform.outage_store()
     if store is None:
@@ -72,7 +72,7 @@ def _older_trained_views(
 ) -> Mapping[str, FeatureView]:
     """Returns the older view definitions that deployed tier 1 models were trained on."""
     resources = list(resources)
-    tier_1_families = {policy.family for policy in policies_of(resources) if policy.tier == 1}
+    tier_1_families = {policy.family for policy in serving_policies(resources) if policy.tier == 1}
     deployments = (
         r for r in resources if r.kind == "Deployment" and r.spec["family"] in tier_1_families
     )
@@ -88,7 +88,7 @@ def tier_1_views(resources: Iterable[Resource], library: Library) -> Mapping[str
     """Returns the views that deployed tier 1 models use, keyed by online view id."""
     resources = list(resources)
     services = {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
-    families = {policy.family for policy in policies_of(resources) if policy.tier == 1}
+    families = {policy.family for policy in serving_policies(resources) if policy.tier == 1}
     views: dict[str, FeatureView] = {}
     for family in sorted(families & services.keys()):
         try:

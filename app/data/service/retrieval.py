@@ -167,7 +167,7 @@ def _build_spine(
     return labeled_path, report.snapshots
 
 
-def label_of(
+def resolve_label(
     library: Library, plan: ServicePlan, ref: str, horizon: int, on: tuple[str, ...], is_id: bool
 ) -> Label:
     """Resolves a ``source:column`` reference to a label.

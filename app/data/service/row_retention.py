@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from tondo.app.catalog.chains import prediction_log_projects
-from tondo.app.catalog.served_models import projects_in
+from tondo.app.catalog.served_models import project_specs
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
@@ -32,7 +32,7 @@ class RowRetention:
 
     def __init__(self, platform: Platform, library: Library) -> None:
         with platform.catalog() as catalog:
-            projects = projects_in(catalog.resources("Project"))
+            projects = project_specs(catalog.resources("Project"))
             models, applied = catalog.resources("Chain", "ModelFamily"), catalog.resources("Source")
         self._logs = defaultdict[str, dict[str, RetentionLimit]](dict)
         for name, project in prediction_log_projects(models).items():

@@ -50,7 +50,7 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
     return sorted(versions)
 
 
-def may_have_served(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
+def logged_version_filter(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
     """Returns a function that checks whether a model version may appear in the prediction log.
 
     The check uses only per-file statistics, so it can return false positives.
@@ -92,7 +92,7 @@ def load_version_package(
         return None
 
 
-def logged_rows(
+def read_logged_rows(
     lake: MaintainedLake, plan: ServicePlan, versions: Collection[Version]
 ) -> LoggedRows | None:
     """Reads the prediction log rows for a service and model versions, or None if none match.
@@ -234,7 +234,7 @@ FamilyFilter = Callable[[str], bool]
 """A predicate for whether a model family is visible to the caller."""
 
 
-def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
+def find_logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
     """Returns a request's row from the prediction log, or raises NotFound.
 
     Clients choose request ids, so an id may occur in several projects.

@@ -20,7 +20,7 @@ from tondo.features.offline.statistics import FeatureStatistics, TimeBounds, vie
 from tondo.features.system.progress import ProgressCallback
 
 
-def compute(
+def compute_view_statistics(
     platform: Platform,
     library: Library,
     view: str,

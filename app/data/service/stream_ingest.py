@@ -19,9 +19,14 @@ from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
-from tondo.app.streams.service.processors import open_local_processors, running_actor
+from tondo.app.streams.service.processors import get_running_actor, open_local_processors
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.ingest import REASON, RULE_VIOLATION_PREFIX, dead_letter_name, open_rows
+from tondo.features.offline.ingest import (
+    REASON_COLUMN,
+    RULE_VIOLATION_PREFIX,
+    dead_letter_name,
+    open_rows,
+)
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.load_review import (
@@ -133,7 +138,9 @@ def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dic
     if latest is None or source.expect is None or source.keeps_unexpected:
         return {}
     read = added_rows(lake, dead_letter_name(source), since, latest)
-    reasons = (reason for rows in read([REASON]) for reason in rows[REASON].to_pylist())
+    reasons = (
+        reason for rows in read([REASON_COLUMN]) for reason in rows[REASON_COLUMN].to_pylist()
+    )
     return dict(
         Counter(
             message.removeprefix(RULE_VIOLATION_PREFIX)
@@ -152,7 +159,7 @@ class ForwardedLog:
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
         """Durably appends rows in order, and returns the partition's new end offset."""
-        writer = running_actor(self._ray, EVENTS)
+        writer = get_running_actor(self._ray, EVENTS)
         (end,) = wait_for_actors(self._ray, [writer.append.remote(self._source, partition, rows)])
         return int(end)
 
@@ -172,7 +179,7 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
         with closing(_open_log(platform, source)) as log:
             ends = [log.end(partition) for partition in range(source.partitions)]
         ray = connect(cluster)
-        workers = [running_actor(ray, name) for name in stream_actors(source)]
+        workers = [get_running_actor(ray, name) for name in stream_actors(source)]
         calls = [w.catch_up.remote(end, 0) for w, end in zip(workers, ends, strict=True)]
         stats = wait_for_actors(ray, calls)
         wait_for_actors(ray, [worker.land.remote() for worker in workers])

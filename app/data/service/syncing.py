@@ -51,7 +51,7 @@ def plan_sync(
         return (
             SyncPlan("nothing")
             if is_current
-            else SyncPlan("update", (_update_remark(source, command),))
+            else SyncPlan("update", (_changed_files_warning(source, command),))
         )
     if {*digests} == loaded_digests:
         return SyncPlan("nothing")
@@ -64,7 +64,7 @@ def plan_sync(
                 yield from (validator.accept(piece, file.file.name) for piece in file.tables())
 
     difference = compare(lake, source, rows(True), rows(False))
-    remarks = (_retained_rows_remark(source, difference, command),) if difference.missing else ()
+    remarks = (_retained_rows_warning(source, difference, command),) if difference.missing else ()
     if {
         *digests
     } <= loaded_digests:  # rows that the table lacks were erased, replaced or have expired
@@ -81,7 +81,7 @@ def plan_sync(
     return SyncPlan("replace")
 
 
-def _update_remark(source: Source, command: str) -> str:
+def _changed_files_warning(source: Source, command: str) -> str:
     return (
         f"The files of {source.name} have changed, or other rows were loaded after them. Features "
         "use the files' values from now on, and keys missing from the files are retained. "
@@ -90,7 +90,7 @@ def _update_remark(source: Source, command: str) -> str:
     )
 
 
-def _retained_rows_remark(source: Source, difference: Comparison, command: str) -> str:
+def _retained_rows_warning(source: Source, difference: Comparison, command: str) -> str:
     return (
         f"{source.table} keeps {rows_text(difference.missing)} from earlier loads not found in "
         f"the current files. To keep only the rows in the files{_stream_loss_clause(difference)}: "

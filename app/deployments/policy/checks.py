@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import deployed_models, plan_of, request_fields, services_of
+from tondo.app.catalog.served_models import (
+    deployed_models,
+    deployment_feature_plan,
+    request_fields,
+    services_by_family,
+)
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.errors import DefinitionError
@@ -21,7 +26,7 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
     """
     deployments = deployed_models(resources)
     families = {r.name: r.spec for r in resources if r.kind == "ModelFamily"}
-    services = services_of(resources)
+    services = services_by_family(resources)
     outputs = {name: family.get("answer", "") for name, family in families.items()}
     for model, (resource, spec) in deployments.items():
         fallback = spec.fallback.model
@@ -65,7 +70,7 @@ STRICT_TIER = 1
 
 def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
     """Raises DefinitionError if a rollout splits on unknown fields or lacks a required stage."""
-    strict_projects, services = _strict_projects(resources), services_of(resources)
+    strict_projects, services = _strict_projects(resources), services_by_family(resources)
     for resource in resources:
         if resource.kind != "Deployment":
             continue
@@ -89,12 +94,12 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
 
     Without a key, the same customer could get a different version on each request.
     """
-    services, deployments = services_of(resources), deployed_models(resources)
+    services, deployments = services_by_family(resources), deployed_models(resources)
     for resource in resources:
         if resource.kind != "Experiment" or resource.spec["model"] not in deployments:
             continue
         _, spec = deployments[resource.spec["model"]]
-        plan, split_fields = plan_of(services, library, spec), resource.spec["by"]
+        plan, split_fields = deployment_feature_plan(services, library, spec), resource.spec["by"]
         if plan is None:
             continue
         if not split_fields and not plan.key_columns:

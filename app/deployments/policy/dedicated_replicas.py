@@ -13,7 +13,7 @@ from enum import IntEnum
 from tondo.app.catalog.deployment_status import DEDICATED_REPLICAS_READY
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.capacity.dedicated_replicas import (
-    LEAVING,
+    DELETING,
     NO_RESOURCES,
     DedicatedAppStatus,
     ReplicaResources,
@@ -45,7 +45,7 @@ def next_stage(
     if dedicated is None:
         return ReplicaStage.THERE if should_run else None
     should_run = should_run and dedicated.needs == requirements
-    if dedicated.state == LEAVING:
+    if dedicated.state == DELETING:
         return None
     if dedicated.is_asked:
         return None if should_run and not dedicated.has_failed else ReplicaStage.THERE

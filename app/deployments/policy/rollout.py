@@ -22,7 +22,7 @@ from tondo.training.package.arrays import Floats
 
 ALPHA = 0.001
 """The false positive rate per guardrail and stage."""
-_Z = NormalDist().inv_cdf(1 - ALPHA)
+_Z_SCORE = NormalDist().inv_cdf(1 - ALPHA)
 _HALVINGS = 10
 _EPSILON = 1e-6
 _QUANTILES = np.linspace(0.005, 0.995, 100)
@@ -82,19 +82,19 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True)
-class Next:
+class AdvanceStage:
     """A decision to advance to the next stage."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class AbortRollout:
     """A decision to roll back the new version."""
 
     why: str
     hint: str = ""
 
 
-Decision = Wait | Next | Stop
+Decision = Wait | AdvanceStage | AbortRollout
 
 
 def decide(
@@ -104,7 +104,7 @@ def decide(
     new, current = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
     violation = find_violation(new, current, spec.abort_if)
     if violation:
-        return Stop(violation)
+        return AbortRollout(violation)
     remaining = since + stage.length - now
     if remaining > 0:
         return Wait(f"{_format_count(new.requests)} requests so far")
@@ -114,8 +114,8 @@ def decide(
     shift = stage.arm == SHADOW and score_shift(new.scores, current.scores, spec.abort_if.scores)
     if shift:
         hint = "If this score shift is expected, raise rollout.abort_if.scores first."
-        return Stop(shift, hint)
-    return Next()
+        return AbortRollout(shift, hint)
+    return AdvanceStage()
 
 
 def _format_count(count: int) -> str:
@@ -150,8 +150,8 @@ def rate_upper_bound(count: int, total: int) -> float:
     """Returns the upper bound of the Wilson score interval for ``count / total``."""
     if not total:
         return 1.0
-    rate, square = count / total, _Z * _Z / total
-    margin = _Z * math.sqrt(rate * (1 - rate) / total + square / (4 * total))
+    rate, square = count / total, _Z_SCORE * _Z_SCORE / total
+    margin = _Z_SCORE * math.sqrt(rate * (1 - rate) / total + square / (4 * total))
     return min((rate + square / 2 + margin) / (1 + square), 1.0)
 
 

@@ -6,7 +6,7 @@ Commands must be safe to copy and paste, so each is followed by a semicolon or e
 from __future__ import annotations
 
 
-def rejected_version(name: str, advice: str = "", *, has_fallback: bool) -> str:
+def rejected_version_hint(name: str, advice: str = "", *, has_fallback: bool) -> str:
     """Returns the hint for a rejected version. ``has_fallback`` means that undo is possible."""
     steps = f"retry: tondo rollout resume {name}"
     if has_fallback:
@@ -14,7 +14,7 @@ def rejected_version(name: str, advice: str = "", *, has_fallback: bool) -> str:
     return f"{advice.removesuffix('.')}; to {steps}" if advice else f"To {steps}"
 
 
-def missing_version(family: str, reference: int | str) -> str:
+def missing_version_hint(family: str, reference: int | str) -> str:
     """Returns the hint for a deployment whose version or alias does not exist."""
     listing = f"see the versions: tondo models list {family}"
     if reference == "champion":
@@ -22,26 +22,26 @@ def missing_version(family: str, reference: int | str) -> str:
     return f"To {listing}"
 
 
-def unfamiliar(name: str) -> str:
+def input_drift_hint(name: str) -> str:
     """Returns the hint for inputs that differ from the training data."""
     return f"Check these features. To deploy anyway: {_promote_command(name, 'inputs-checked')}"
 
 
-def frozen(name: str) -> str:
+def budget_freeze_hint(name: str) -> str:
     """Returns the hint for a rollout that is blocked by an exhausted error budget."""
     return (
         f"To see the error budget: tondo slo; to deploy anyway: {_promote_command(name, 'urgent')}"
     )
 
 
-def inconclusive(name: str) -> str:
+def inconclusive_hint(name: str) -> str:
     """Returns the hint for a stage with too few requests."""
     abort = f"tondo rollout abort {name} --reason inconclusive"
     promote = _promote_command(name, "accepted")
     return f"Wait for more requests. To promote now: {promote}; to roll back: {abort}"
 
 
-def paused(name: str) -> str:
+def paused_hint(name: str) -> str:
     """Returns the hint for a paused rollout."""
     return f"To continue: tondo rollout resume {name}"
 

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tondo.app.catalog.deployment_status import STEADY, progress_of
+from tondo.app.catalog.deployment_status import STEADY, progress_from_status
 from tondo.app.catalog.platform_parts import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.catalog.resources import Status
 from tondo.app.deployments.results import AttentionItem
-from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.policy.service_levels import SloCounts
 from tondo.app.slo.results import HealthState, ServiceLevels
 from tondo.features.durations import MINUTE
 
@@ -36,7 +36,7 @@ class HealthSignals:
     is_running: bool = True
     has_door: bool = True
     unobserved: int = 0
-    last_minute: Mapping[str, Counts] = field(default_factory=dict)
+    last_minute: Mapping[str, SloCounts] = field(default_factory=dict)
     alerts: Mapping[str, str] = field(default_factory=dict)
     unserved: Mapping[str, str] = field(default_factory=dict)
 
@@ -64,11 +64,11 @@ class HealthSignals:
         return Health()
 
 
-def why_unserved(status: Status) -> str:
+def not_serving_reason(status: Status) -> str:
     """Returns why a deployment is not serving, or "" if it is."""
     if status.phase == STEADY:
         return ""
-    progress = progress_of(status)
+    progress = progress_from_status(status)
     if progress.serving is not None:
         return progress.outage and f"{UNSERVED}: {progress.outage}"
     message, detail = progress.message.replace(f"; {UNSERVED}", ""), progress.operator_message

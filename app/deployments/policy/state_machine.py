@@ -35,7 +35,14 @@ from tondo.app.catalog.deployment_status import (
 )
 from tondo.app.catalog.specs import RolloutSpec
 from tondo.app.deployments.policy import rollout_hints as hints
-from tondo.app.deployments.policy.rollout import Decision, Next, Stage, Stop, decide, stage_at
+from tondo.app.deployments.policy.rollout import (
+    AbortRollout,
+    AdvanceStage,
+    Decision,
+    Stage,
+    decide,
+    stage_at,
+)
 from tondo.app.errors import Conflict
 from tondo.app.retries import backoff
 from tondo.serving.arms.evidence import Tally, merge_tallies
@@ -93,7 +100,7 @@ def advance(
         progress = replace(progress, generation=deployment.generation, began=now)
     if isinstance(target, str):
         phase = DEGRADED if progress.serving else PENDING
-        hint = hints.missing_version(deployment.family, deployment.reference)
+        hint = hints.missing_version_hint(deployment.family, deployment.reference)
         state = replace(progress, target=None, verdict=None, stage=-1, retries=0)
         return enter_phase(state, phase, now, target, hint=hint)
     if progress.target != target:
@@ -157,13 +164,13 @@ def _apply_verdict(
         reason = f"these inputs differ from its training data: {verdict.unfamiliar}"
         message = f"{name} is on hold because {reason}{suffix}"
         return _wait_for_features(
-            progress, message, hints.unfamiliar(deployment.name), 12 * _POLL_INTERVAL, now
+            progress, message, hints.input_drift_hint(deployment.name), 12 * _POLL_INTERVAL, now
         )
     if deployment.rollout is None:
         return enter_phase(progress, STAGING, now, f"loading {name}")
     if deployment.frozen:
         message = f"{name} is on hold because the error budget is exhausted"
-        hint = hints.frozen(deployment.name)
+        hint = hints.budget_freeze_hint(deployment.name)
         return enter_phase(replace(progress, retries=0), VALIDATING, now, message, hint)
     return start_rollout(progress, now)
 
@@ -205,7 +212,7 @@ def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
 def _refusal_hint(name: str, progress: RolloutProgress) -> str:
     advice = progress.verdict.hint if progress.verdict else ""
     has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
-    return hints.rejected_version(name, advice, has_fallback=has_fallback)
+    return hints.rejected_version_hint(name, advice, has_fallback=has_fallback)
 
 
 def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
@@ -259,17 +266,17 @@ def _apply_decision(
     stage: Stage,
     now: int,
 ) -> RolloutProgress:
-    if isinstance(decision, Stop):
+    if isinstance(decision, AbortRollout):
         return roll_back(name, progress, ValidationVerdict(decision.why, decision.hint), now)
     if progress.paused:
         return progress
-    if isinstance(decision, Next):
+    if isinstance(decision, AdvanceStage):
         next_stage = stage_at(spec, stage.number + 1)
         if next_stage is None or next_stage == stage:
             return promote_target(progress, now)
         return _enter_stage(progress, target, next_stage, now)
     phase = INCONCLUSIVE if decision.unsure else stage.phase
-    hint = hints.inconclusive(name) if decision.unsure else ""
+    hint = hints.inconclusive_hint(name) if decision.unsure else ""
     return enter_phase(progress, phase, now, f"{stage.text(target.version)}: {decision.why}", hint)
 
 
@@ -447,7 +454,7 @@ def pause(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutPr
     """Freezes the traffic split. The new version is still rolled back if it exceeds a limit."""
     if progress.stage < 0 or progress.paused or progress.phase == STAGING:
         raise _wrong_phase_error(name, progress, "pause")
-    return replace(progress, paused=True, message=f"paused {why}", hint=hints.paused(name))
+    return replace(progress, paused=True, message=f"paused {why}", hint=hints.paused_hint(name))
 
 
 def resume(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:

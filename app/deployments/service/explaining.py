@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.data.service.served_log import FamilyFilter, logged_row
+from tondo.app.data.service.served_log import FamilyFilter, find_logged_row
 from tondo.app.deployments.results import PredictionExplanation
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
@@ -30,7 +30,7 @@ def explain(
     output. The contributions and ``base`` add up to ``total``. Raises NotFound if the request is
     not in the log, and DamagedData if the prediction cannot be reproduced.
     """
-    row = logged_row(platform.lake(), request, is_visible)
+    row = find_logged_row(platform.lake(), request, is_visible)
     if pa.types.is_list(row[PREDICTION].type):
         raise BadInput("cannot explain an embedding: its individual dimensions have no meaning")
     family, number = row["family"][0].as_py(), row["version"][0].as_py()

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import orjson
 
-from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.data.service.served_log import request_ids
 from tondo.app.deployments.policy.rollout import errors_are_larger
@@ -51,7 +51,7 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
         deployment = catalog.get("Deployment", name)
     spec, progress = (
         DeploymentSpec.model_validate(deployment.resource.spec),
-        progress_of(deployment.status),
+        progress_from_status(deployment.status),
     )
     if progress.beside is None or progress.pushed is None or not progress.began:
         raise Conflict(f"{name} has no active rollout stage", f"Run: tondo rollout status {name}")

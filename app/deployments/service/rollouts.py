@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.deployment_status import RolloutProgress, progress_of
+from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
 from tondo.app.deployments.policy.rollout import stages
@@ -29,7 +29,7 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     with platform.catalog() as catalog:
         deployment = catalog.get("Deployment", name)
     spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
-    progress, ready = progress_of(deployment.status), deployment.status.condition("Ready")
+    progress, ready = progress_from_status(deployment.status), deployment.status.condition("Ready")
     return {
         "deployment": name,
         "phase": deployment.status.phase,

@@ -147,7 +147,7 @@ def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
 def _describe_drift(drift: FeatureDrift) -> str:
     if drift.novelty and (drift.has_texts or not drift.has_shifted):
         return f"{drift.feature} ({drift.novelty})"
-    if drift.missing_moved > drift.missing_threshold:
+    if drift.missing_rate_change > drift.missing_threshold:
         return (
             f"{drift.feature} (missing in {drift.missing:.0%} of recent requests, "
             f"versus {drift.missing_reference:.0%} of training rows)"

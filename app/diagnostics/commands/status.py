@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Columns, Output, OutputOption, show_list
 
@@ -24,7 +24,7 @@ def status(output: OutputOption = Output.table) -> None:
         "WHY": lambda row: row["why"],
     }
     show_list(rows, columns, output, none="The platform is down. Start it: tondo up")
-    show_next()
+    suggest_next_command()
 
 
 def doctor(output: OutputOption = Output.table) -> None:

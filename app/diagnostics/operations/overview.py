@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tondo.app.access.hints import hint_for
+from tondo.app.access.hints import adapt_hint_to_role
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.operations import alerts
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.deployments.results import AttentionItem
 from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOverview
 from tondo.app.diagnostics.service.service_levels import service_levels, traffic
@@ -47,17 +47,17 @@ def attention_items(platform: Platform, who: Identity) -> list[AttentionItem]:
             }
     alerting_resources = {resource for resource, _ in rows}
     with platform.catalog() as catalog:
-        blocked_deployments = catalog.in_phase("Deployment", *_BLOCKED_PHASES)
+        blocked_deployments = catalog.list_by_phase("Deployment", *_BLOCKED_PHASES)
     for stored in blocked_deployments:
         resource = stored.resource
         if resource.address not in alerting_resources and who.may(Role.VIEWER, resource.project):
-            conditions = document_of(stored)["status"]["conditions"]
+            conditions = to_resource_document(stored)["status"]["conditions"]
             ready = next((each for each in conditions if each["type"] == "Ready"), None)
             rows[resource.address, ""] = {
                 "kind": resource.kind,
                 "name": resource.name,
                 "text": ready["message"] if ready else "",
-                "hint": hint_for(who, ready["hint"] if ready else "", resource.project),
+                "hint": adapt_hint_to_role(who, ready["hint"] if ready else "", resource.project),
                 "since": ready["lastTransitionTime"] if ready else None,
             }
     return list(rows.values())

@@ -18,7 +18,12 @@ from urllib.parse import urlsplit
 from tondo.app.access.identity_provider import fetch_signing_keys
 from tondo.app.alerts.service.book import AlertStore
 from tondo.app.alerts.service.unchecked import coverage_gaps
-from tondo.app.cluster.service.ports import describe_port_owner, free_port, is_free, required_ports
+from tondo.app.cluster.service.ports import (
+    describe_port_owner,
+    free_port,
+    is_port_free,
+    required_ports,
+)
 from tondo.app.diagnostics.results.status import DoctorFinding
 from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
@@ -31,7 +36,7 @@ from tondo.features.online.store import Version
 from tondo.features.system.extras import install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
-_BEFORE_UP = "Before the next tondo up, run: "
+_BEFORE_START_HINT = "Before the next tondo up, run: "
 """Hint prefix for changes that only take effect the next time the platform starts."""
 _PACKAGES = ("ray", "pyarrow", "pyiceberg", "lmdb", "onnxruntime", "xgboost", "orjson", "pydantic")
 
@@ -144,7 +149,7 @@ def _ports(platform: Platform) -> Iterator[Finding]:
         return
     for required in required_ports(platform.settings):
         name = f"port {required.port}"
-        if is_free(required.port, required.host):
+        if is_port_free(required.port, required.host):
             yield Finding(name, OK, f"available for {required.purpose}")
         else:
             message = (
@@ -161,7 +166,7 @@ def _bindings(platform: Platform) -> Iterator[Finding]:
     yield Finding("bindings", NOTICE, message, hint)
     if settings.http.host not in ("127.0.0.1", "localhost"):
         message = f"the prediction service listens on {settings.http.host}"
-        hint = f"{_BEFORE_UP}export TONDO_HTTP_HOST=127.0.0.1"
+        hint = f"{_BEFORE_START_HINT}export TONDO_HTTP_HOST=127.0.0.1"
         yield Finding("predictions", NOTICE, message, hint)
 
 
@@ -275,7 +280,7 @@ def _ray_token(platform: Platform) -> Iterator[Finding]:
     mode = os.environ.get("RAY_AUTH_MODE", "token")
     if mode != "token":
         message = f"RAY_AUTH_MODE={mode}: anyone with access to Ray's port can run code here"
-        yield Finding("ray token", NOTICE, message, f"{_BEFORE_UP}unset RAY_AUTH_MODE")
+        yield Finding("ray token", NOTICE, message, f"{_BEFORE_START_HINT}unset RAY_AUTH_MODE")
         return
     path = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
     if "RAY_AUTH_TOKEN" in os.environ or not path.exists():

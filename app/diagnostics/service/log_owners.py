@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.installation.compose import Platform
 from tondo.features.durations import SECOND
@@ -25,7 +25,7 @@ class LogAccess:
             return
         with platform.catalog() as catalog:
             self._history = OwnershipHistory(catalog, since)
-            chains = chains_in(catalog.resources("Chain"))
+            chains = chains_by_model_name(catalog.resources("Chain"))
         for name, chain in chains.items():
             self._parts[f"models/{name}"] = [f"models/{p['model']}" for p in chain.spec["parts"]]
 

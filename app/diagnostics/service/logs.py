@@ -77,7 +77,7 @@ def _has_request_id(line: NodeLogLine, request: str) -> bool:
 def _missing_node_warning(node: str, now: int) -> NodeLogLine:
     """Builds the warning shown when a node's logs could not be collected."""
     message = "this node did not respond, so its log lines are missing"
-    return _warning(now / SECOND, message, node)
+    return _build_warning(now / SECOND, message, node)
 
 
 def earlier_run_warnings(
@@ -92,10 +92,10 @@ def earlier_run_warnings(
     if not any(since < period.start < started_at * SECOND for period in downtime):
         return []
     message = "platform started; earlier log lines are not included"
-    return [_warning(started_at, message)]
+    return [_build_warning(started_at, message)]
 
 
-def _warning(time: float, message: str, node: str = "") -> NodeLogLine:
+def _build_warning(time: float, message: str, node: str = "") -> NodeLogLine:
     return {
         "time": time,
         "level": "WARNING",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from tondo.app.access.hints import can_follow
+from tondo.app.access.hints import can_run_commands
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
@@ -30,7 +30,7 @@ def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
         command, project = next(_remaining_steps(platform, catalog, gallery, who), ("", ""))
-    return command if command and can_follow(who, command, project) else None
+    return command if command and can_run_commands(who, command, project) else None
 
 
 def _remaining_steps(

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from tondo.app.access.hints import ASK_OPERATOR, hint_for
+from tondo.app.access.hints import ASK_OPERATOR, adapt_hint_to_role
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.deployments.results import AttentionItem
@@ -14,7 +14,7 @@ from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
 from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, StatusRow
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.jobs.ray_jobs import open_jobs
+from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.service.request import job_of
 
@@ -33,7 +33,7 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -
     for row in rows:
         project = projects.get(row.subject, "")
         if who.may(Role.VIEWER, project):
-            visible.append(replace(row, why=hint_for(who, row.why, project)))
+            visible.append(replace(row, why=adapt_hint_to_role(who, row.why, project)))
         elif not row.subject:
             visible.append(replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR))
     return visible
@@ -74,7 +74,9 @@ def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[
     cluster = platform.cluster()
     if cluster is not None and any(row.subject.startswith(JOBS) for row in rows):
         with suppress(TondoError):  # the status must work while parts of the platform fail
-            projects |= {f"{JOBS}{job}": project for job, project in open_jobs(cluster).items()}
+            projects |= {
+                f"{JOBS}{job}": project for job, project in unfinished_jobs(cluster).items()
+            }
     runs = (each for each in resources if each.kind == "Run")
     projects |= {f"{JOBS}{job_of(run.name)}": projects[run.address] for run in runs}
     return projects | projects_by_subject(resources)

@@ -10,16 +10,16 @@ from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
 from tondo.app.alerts.service.book import AlertStore
-from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import projects_in, served_models, services_of
+from tondo.app.catalog.served_models import project_specs, served_models, services_by_family
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.serving_health import (
     UNSERVED,
     Health,
     HealthSignals,
-    why_unserved,
+    not_serving_reason,
 )
 from tondo.app.diagnostics.results.overview import DeploymentSlo, ModelTraffic
 from tondo.app.errors import TondoError, Unavailable
@@ -28,7 +28,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.monitoring.service.freshness import Freshness, check_freshness
 from tondo.app.slo.policy.downtime import Downtime
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, Period, SloCounts
 from tondo.app.slo.results import ServiceLevels, SloPeriod
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.definitions.library import Library, resolve
@@ -37,7 +37,7 @@ from tondo.features.durations import MINUTE, SECOND, duration
 from tondo.features.offline.lake import Lake
 
 _TIMEOUT_S = 10.0
-_ZERO_COUNTS = Counts()
+_ZERO_COUNTS = SloCounts()
 _STALE_AFTER = MINUTE
 """How long without new counts before counting is considered to have stopped."""
 
@@ -93,11 +93,15 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLe
         resources = catalog.resources("Chain", "Deployment", "Project")
         created = catalog.creation_times("Chain", "Deployment") if snapshot.downtime else {}
         signals = replace(snapshot.signals, unserved=_unserved_reasons(catalog))
-    projects, levels = projects_in(resources), []
-    for model, resource in (served_models(resources) | dict(chains_in(resources))).items():
+    projects, levels = project_specs(resources), []
+    for model, resource in (
+        served_models(resources) | dict(chains_by_model_name(resources))
+    ).items():
         if project in ("", resource.project):
             spec, since = projects[resource.project], created.get(resource.address, 0)
-            month, hour = (snapshot.period(model, length, since) for length in (WINDOW, RECENT))
+            month, hour = (
+                snapshot.period(model, length, since) for length in (WINDOW, RECENT_WINDOW)
+            )
             health = signals.health(model, resource.address, spec.slo.availability)
             levels.append(ModelServiceLevels(model, resource, spec, month, hour, health))
     return levels
@@ -106,7 +110,7 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLe
 def unhealthy_deployments(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
     """Returns the health of the unhealthy deployments, keyed by name."""
     with platform.catalog() as catalog:
-        projects = projects_in(catalog.resources("Project"))
+        projects = project_specs(catalog.resources("Project"))
         unserved = _unserved_reasons(catalog)
     signals = replace(_LedgerSnapshot(platform).signals, unserved=unserved)
     health = {}
@@ -121,13 +125,13 @@ def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
     stored = catalog.list("Chain", "Deployment")
     deployments = (each for each in stored if each.resource.kind == "Deployment")
     reasons = {
-        d.resource.address: reason for d in deployments if (reason := why_unserved(d.status))
+        d.resource.address: reason for d in deployments if (reason := not_serving_reason(d.status))
     }
     if not reasons:
         return {}
     resources = [each.resource for each in stored]
     models = {model for model, each in served_models(resources).items() if each.address in reasons}
-    for chain in chains_in(resources).values():
+    for chain in chains_by_model_name(resources).values():
         if parts := [part["name"] for part in chain.spec["parts"] if part["model"] in models]:
             reasons[chain.address] = f"{UNSERVED} for its part {parts[0]}"
     return reasons
@@ -198,7 +202,7 @@ def service_levels(
     if not has_freshness:
         return [{**model.data(), "freshness": []} for model in models]
     with platform.catalog() as catalog:
-        services = services_of(catalog.resources("ModelFamily"))
+        services = services_by_family(catalog.resources("ModelFamily"))
     sources, rows = _FreshnessCache(platform, platform.clock.now()), list[DeploymentSlo]()
     for model in models:
         service = services.get(model.deployment.spec.get("family", ""))  # a chain has none

@@ -10,9 +10,9 @@ from threading import Thread
 from typing import Any, TypeVar
 
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.served_models import deployed_models, services_of
-from tondo.app.cluster.service.processes import processes_of, total_private_memory
-from tondo.app.deployments.policy.serving_health import why_unserved
+from tondo.app.catalog.served_models import deployed_models, services_by_family
+from tondo.app.cluster.service.processes import cluster_processes, total_private_memory
+from tondo.app.deployments.policy.serving_health import not_serving_reason
 from tondo.app.diagnostics.results.status import ProcessStatus
 from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
@@ -214,7 +214,7 @@ def _serve_state(application: str) -> tuple[str, int | None]:
 def _ray_row(cluster: Cluster) -> StatusRow:
     if not cluster.owned:
         return StatusRow("ray", UP, UP, f"joined at {cluster.address}")
-    processes = processes_of(cluster)
+    processes = cluster_processes(cluster)
     memory = total_private_memory(processes) / 2**20
     return StatusRow(
         "ray", UP, UP, f"{len(processes)} processes, {memory:,.0f} MiB, {cluster.address}"
@@ -351,7 +351,7 @@ def is_draining_row(process: str, model: str) -> bool:
 def _deployment_row(stored: StoredResource) -> StatusRow:
     status, ready = stored.status, stored.status.condition("Ready")
     serving = status.detail.get("serving")
-    unserved_reason = why_unserved(status)
+    unserved_reason = not_serving_reason(status)
     running = f"version {serving['version']}" if serving and not unserved_reason else "-"
     reason = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
     if serving and unserved_reason:
@@ -366,7 +366,9 @@ def _unmaterialized_view_rows(
     """Returns a row for each unmaterialized view that a deployed model depends on."""
     resources = [each.resource for each in stored]
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
-    services = {service for family, service in services_of(resources).items() if family in families}
+    services = {
+        service for family, service in services_by_family(resources).items() if family in families
+    }
     views = {
         v for service in services for v in views_to_materialize(platform.online(), library, service)
     }

@@ -19,7 +19,10 @@ UNKNOWN = "?"
 
 def feature_listing_rows(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
     """Returns one listing row per feature in a view, in definition order."""
-    feature_view, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
+    feature_view, dtypes = (
+        view if isinstance(view, FeatureView) else None,
+        _feature_dtypes(library, view),
+    )
     return [
         {
             "ref": f"{view.name}:{name}",
@@ -32,7 +35,7 @@ def feature_listing_rows(library: Library, view: FeatureView | RequestView) -> l
             "expression": format_feature(feature),
             "columns": feature_input_columns(view, feature),
             "window": feature.window if isinstance(feature, Aggregation) else None,
-            "hop": _hop(feature_view, feature) if feature_view else None,
+            "hop": _feature_hop(feature_view, feature) if feature_view else None,
             "ttl": feature_view.ttl if feature_view else None,
             "tags": list(view.tags),
             "description": view.description,
@@ -59,7 +62,7 @@ def feature_input_columns(
     return list(dict.fromkeys(columns))
 
 
-def _dtypes(library: Library, view: FeatureView | RequestView) -> dict[str, str]:
+def _feature_dtypes(library: Library, view: FeatureView | RequestView) -> dict[str, str]:
     """Returns a view's feature types, or an empty dict if a source table does not exist yet."""
     from tondo.features.definitions.library import resolve
 
@@ -72,7 +75,7 @@ def _dtypes(library: Library, view: FeatureView | RequestView) -> dict[str, str]
     return {output.column.removeprefix(f"{view.name}__"): output.dtype for output in outputs}
 
 
-def _hop(view: FeatureView, feature: Aggregation | Expr) -> int | None:
+def _feature_hop(view: FeatureView, feature: Aggregation | Expr) -> int | None:
     if not isinstance(feature, Aggregation) or feature.window is None:
         return None
     return hop_of(feature.window, view.hop)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from tondo.app.catalog.definitions import definitions_in, views_in
 from tondo.app.catalog.dependents import dependencies_of
-from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.discovery.policy.words import SearchQuery, correct_spelling
@@ -33,7 +33,7 @@ class Discovery:
 
 
 @contextmanager
-def applied_features(platform: Platform) -> Iterator[Discovery]:
+def open_applied_index(platform: Platform) -> Iterator[Discovery]:
     """Opens the search index of applied features, refreshing it if needed."""
     # Users with read-only access to the home build an index in memory.
     path = platform.home.features_index
@@ -50,7 +50,7 @@ def applied_features(platform: Platform) -> Iterator[Discovery]:
 
         revision = catalog.revision()
         if index.revision() != revision:
-            index.refresh(catalog.stamps(), load, revision)
+            index.refresh(catalog.resource_revisions(), load, revision)
         yield Discovery(
             index,
             library=lambda addresses: load(addresses)[1],
@@ -118,6 +118,6 @@ def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Map
 
 def _describe_deployment(catalog: Catalog, name: str) -> DependentDeployment:
     stored = catalog.get("Deployment", name)
-    serving = progress_of(stored.status).serving
+    serving = progress_from_status(stored.status).serving
     model = str(stored.resource.spec["family"])
     return {"name": name, "model": model, "version": serving.version if serving else None}

@@ -15,7 +15,7 @@ from pathlib import Path
 from tondo.app.data.service.origins import Origin, creator_projects, read_origins
 from tondo.app.erasure.service.lineage import KeyOwnership, Lineage
 from tondo.app.installation.compose import Platform
-from tondo.features.offline.training_set import SPINE, schema_of
+from tondo.features.offline.training_set import SPINE_FILE, schema_of
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.gallery import ModelVersion
 from tondo.training.spine import LABEL
@@ -51,7 +51,7 @@ class CopyTracer:
         """Describes the data that a training set copied from source tables."""
         origins = read_origins(folder)
         families = {version.family for version in self._versions.get(folder.name, ())}
-        guessed_columns = {} if origins else self._guess_key_columns(folder / SPINE)
+        guessed_columns = {} if origins else self._guess_key_columns(folder / SPINE_FILE)
         return self._describe_copy(origins, families, creator_projects(folder), guessed_columns)
 
     def trace_run(self, folder: Path) -> CopiedData:

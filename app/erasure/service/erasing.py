@@ -11,7 +11,7 @@ from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import audit_failures, record_attempt
 from tondo.app.erasure.service.proof import write_proof
-from tondo.app.erasure.service.scope import Scope, scope_of
+from tondo.app.erasure.service.scope import Scope, compute_scope
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
@@ -31,7 +31,7 @@ def erase(
 ) -> ErasureResult:
     """Erases an entity without interrupting predictions. See ``job.erase`` for details."""
     with audit_failures(platform, subject.entity.name):
-        scope = scope_of(platform, library, subject, include, exclude)
+        scope = compute_scope(platform, library, subject, include, exclude)
         scope.check(across_projects)
         return _erase(scope, report)
 

@@ -126,7 +126,10 @@ class Inventory:
 
     def join_uses(self, source: OwnedVersion[Source]) -> list[ViewUse]:
         """Returns a ``ViewUse`` for each view joined to a source."""
-        return [self._use(join.view, join.key_columns, source) for join in source.item.joined_views]
+        return [
+            self._build_view_use(join.view, join.key_columns, source)
+            for join in source.item.joined_views
+        ]
 
     def service_uses(self, name: str) -> list[ViewUse]:
         """Returns the views that any version of a service reads."""
@@ -134,7 +137,10 @@ class Inventory:
         for service in self.services.get(name, ()):
             roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
             for member in service.item.views:
-                uses += (self._use(*read, service) for read in self._member_views(member, roles))
+                uses += (
+                    self._build_view_use(*read, service)
+                    for read in self._member_views(member, roles)
+                )
         return uses
 
     def model_uses(self, name: str) -> list[ViewUse]:
@@ -223,7 +229,9 @@ class Inventory:
         reader_versions = [each for each in matches if each.project == reader]
         return replace((reader_versions or matches)[-1], item=view)
 
-    def _use(self, view: FeatureView, columns: Columns, reader: OwnedVersion[Any]) -> ViewUse:
+    def _build_view_use(
+        self, view: FeatureView, columns: Columns, reader: OwnedVersion[Any]
+    ) -> ViewUse:
         former_reader = None if reader.is_current else reader.project
         entity = self._entity_of(self._resolve_owner(view, former_reader))
         return ViewUse(view, entity, columns, reader.project, reader.is_current)

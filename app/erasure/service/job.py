@@ -30,8 +30,8 @@ from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
 from tondo.app.erasure.service.places import LocationResult
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
-from tondo.app.erasure.service.scope import Scope, scope_of
-from tondo.app.erasure.service.search import MIN_NEEDLE_BYTES, Needles, search
+from tondo.app.erasure.service.scope import Scope, compute_scope
+from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, search
 from tondo.app.erasure.service.sent_projects import uploaded_files_with_key
 from tondo.app.erasure.service.spared import unrelated_paths
 from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
@@ -60,7 +60,7 @@ _UPLOAD_HINT = (
 )
 
 
-def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
+def parse_subject(library: Library, name: str, key: Mapping[str, str]) -> Subject:
     """Parses an entity name and key strings into the subject of an erasure.
 
     Raises NotFound if the entity is unknown, and BadInput if a key column is missing, unknown or of
@@ -93,10 +93,10 @@ def erase(
     """Erases all data about an entity from a stopped platform and returns the proof.
 
     Raises Conflict without changing anything if several projects are affected and
-    ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``.
+    ``across_projects`` is False. See ``compute_scope`` for ``include`` and ``exclude``.
     """
     with audit_failures(platform, subject.entity.name):
-        scope = scope_of(platform, library, subject, include, exclude)
+        scope = compute_scope(platform, library, subject, include, exclude)
         scope.check(across_projects)
         begin(scope)
         proof = clean(scope, on_progress)
@@ -259,10 +259,10 @@ def _search_home(
     scope: Scope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """Searches the home for the key. Returns a summary and messages for any new matches."""
-    needles = Needles.of(scope.subject.values, scope.subject.key)
+    needles = KeyPatterns.of(scope.subject.values, scope.subject.key)
     if not needles:
         reason = (
-            f"the key must include a string of at least {MIN_NEEDLE_BYTES} bytes "
+            f"the key must include a string of at least {MIN_PATTERN_BYTES} bytes "
             "to avoid false matches"
         )
         return {"done": False, "why": reason}, []

@@ -31,10 +31,10 @@ from tondo.app.errors import Conflict
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
-from tondo.features.offline.ingest import REPLACED
+from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.lake import OFFSET, PARTITION, EraseResult, Lake, Matcher
 from tondo.features.offline.training_set import (
-    SPINE,
+    SPINE_FILE,
     erase_from_parquet,
     erase_from_training_set,
     has_rows_of,
@@ -42,7 +42,7 @@ from tondo.features.offline.training_set import (
 from tondo.features.online.store import OnlineStore
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE
-from tondo.features.stream.ids import SPACE as IDS
+from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.joins import is_id_space
 from tondo.features.stream.message_letters import RAW, VALUE
 from tondo.features.stream.snapshots import Snapshots
@@ -115,7 +115,7 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
             columns += [PARTITION, OFFSET] if events else []
             erased = _erase_from_table(lake, name, columns, _row_matcher(subject, events), verdict)
             if erased.rows:  # previously served features are no longer reproducible
-                summary = {REPLACED: str(survey.platform.clock.now())}
+                summary = {REPLACED_AT_KEY: str(survey.platform.clock.now())}
                 lake.append(name, schema.empty_table(), summary=summary)
             yield erased
 
@@ -259,7 +259,7 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
         is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
         values = feature_values.plan_key_features(scope.lineage, plan)
         subject = scope.subject.within(verdict.erased).with_feature_columns(values)
-        subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE))
+        subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE_FILE))
         if subject.columns or is_stale:
             erased = erase_from_training_set(path, subject, is_stale)
             description = "marked as erased" if is_stale else _NOTHING_REMOVED

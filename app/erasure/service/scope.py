@@ -27,7 +27,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
-from tondo.features.offline.training_set import RECORD, load_training_set
+from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 from tondo.training.caching.cache import family_of_output
@@ -211,7 +211,7 @@ class Scope:
 
     def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
         """Yields each training set's folder, service plan and key column classification."""
-        for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
+        for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD_FILE}")):
             folder = record.parent
             try:
                 plan: ServicePlan = from_data(load_training_set(folder).plan)
@@ -297,7 +297,7 @@ class Scope:
         return []
 
 
-def scope_of(
+def compute_scope(
     platform: Platform,
     library: Library,
     subject: Subject,

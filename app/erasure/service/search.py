@@ -22,7 +22,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
 
-MIN_NEEDLE_BYTES = 12
+MIN_PATTERN_BYTES = 12
 """The minimum search string length in bytes. Shorter strings can match by chance."""
 
 
@@ -41,7 +41,7 @@ class KeySearchResult:
 
 
 @dataclass(frozen=True, slots=True)
-class Needles:
+class KeyPatterns:
     """The search patterns for a key. Each is long enough to avoid accidental matches.
 
     A composite key is matched only in its full binary encoding, because its components may occur in
@@ -53,10 +53,10 @@ class Needles:
     longer: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, values: Sequence[Any], key: bytes) -> Needles:
+    def of(cls, values: Sequence[Any], key: bytes) -> KeyPatterns:
         """Builds the search patterns for a key. The result is empty if the key is too short."""
         texts = tuple(
-            v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_NEEDLE_BYTES
+            v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_PATTERN_BYTES
         )
         if len(values) == 1 or not texts:
             return cls(texts)
@@ -68,7 +68,7 @@ class Needles:
 
 def search(
     root: Path,
-    needles: Needles,
+    needles: KeyPatterns,
     progress: Callable[[int, int], None],
     spared: Collection[Path] = (),
 ) -> KeySearchResult:

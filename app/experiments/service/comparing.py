@@ -20,7 +20,12 @@ from tondo.app.experiments.policy.statistics import (
 from tondo.app.experiments.results import ArmComparison, ArmVerdict
 from tondo.app.experiments.service.measures import UnitValues
 
-BETTER, WORSE, OPEN, BROKEN = "better", "worse", "no difference found yet", "assignment broken"
+BETTER, WORSE, INCONCLUSIVE, BROKEN = (
+    "better",
+    "worse",
+    "no difference found yet",
+    "assignment broken",
+)
 AA_TEST_ALPHA = 0.001
 """The significance level of the A/A check, set low to avoid false alarms."""
 MIN_UNITS = 100
@@ -45,7 +50,7 @@ class Comparison:
     low: float | None = None
     high: float | None = None
     p_value: float | None = None
-    verdict: str = OPEN
+    verdict: str = INCONCLUSIVE
     segment: str = ""
 
     def data(self) -> ArmComparison:
@@ -183,7 +188,7 @@ def _build_comparison(
     if effect is None:
         return comparison
     low, high = effect.interval(mixture, alpha)
-    verdict = OPEN
+    verdict = INCONCLUSIVE
     if low > 0 or high < 0:
         verdict = BETTER if (low > 0) == (pair.metric.better == "higher") else WORSE
     return replace(
@@ -208,10 +213,12 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAsse
         sizes = " and ".join(f"{n:,}" for n in primary.units)
         text = f"{control} and {arm} have {sizes} units with a value for {primary.metric}"
         text += f"; each arm needs at least {MIN_UNITS}"
-        return ArmAssessment(arm, OPEN, f"Not enough data yet: {text}.")
-    if primary.verdict == OPEN and not regressions:
+        return ArmAssessment(arm, INCONCLUSIVE, f"Not enough data yet: {text}.")
+    if primary.verdict == INCONCLUSIVE and not regressions:
         return ArmAssessment(
-            arm, OPEN, f"No difference found yet: with {arm}, {_describe_interval(primary)}."
+            arm,
+            INCONCLUSIVE,
+            f"No difference found yet: with {arm}, {_describe_interval(primary)}.",
         )
     if primary.verdict == BETTER and not regressions:
         suffix = ", and no other metric is significantly worse" if others else ""

@@ -148,7 +148,7 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
     return tuple(str(job.submission_id) for job in jobs if job.submission_id)
 
 
-def open_jobs(cluster: Cluster) -> Mapping[str, str]:
+def unfinished_jobs(cluster: Cluster) -> Mapping[str, str]:
     """Maps each unfinished job's id to its project, or to "" if it has none."""
     return {
         job: metadata.get(PROJECT, "") for job, metadata in unfinished_job_metadata(cluster).items()
@@ -161,7 +161,7 @@ def unfinished_job_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]
     return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
 
 
-def open_user_jobs(cluster: Cluster) -> list[str]:
+def unfinished_user_jobs(cluster: Cluster) -> list[str]:
     """Returns the ids of unfinished training runs and user jobs."""
     return sorted(
         job for job, metadata in unfinished_job_metadata(cluster).items() if _CHORE not in metadata

@@ -24,7 +24,7 @@ import psutil
 
 from tondo.app.access.keys import exclusive_file_lock, write_private
 from tondo.app.access.private_urls import LOOPBACK
-from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role, caller
+from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, Identity, Role, caller
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.cluster import job_variable, ray_job
 from tondo.app.installation.home import Home
@@ -123,7 +123,7 @@ def submitter_for(platform: Platform, who: Identity | None, project: str) -> Sub
     origin = who if isinstance(who, Delegate) else parent_submitter
     origin = origin if origin and origin.name == who.name else None
     created_at = None
-    if who.name.startswith(KEY):
+    if who.name.startswith(KEY_PREFIX):
         creation_times = {key.identity.name: key.created_at for key in platform.keys().list()}
         if (created_at := creation_times.get(who.name)) is None:
             raise Unauthorized(f"{who.name} was revoked or has expired", "Use a valid key.")

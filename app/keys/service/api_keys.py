@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tondo.app.access.keys import Key
-from tondo.app.control.service import KEY
+from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import ListedApiKey
 from tondo.app.times import format_time
-from tondo.serving.web.project_keys import written_patterns
+from tondo.serving.web.project_keys import display_patterns
 
 
 def create_key(
@@ -23,7 +23,7 @@ def create_key(
 ) -> str:
     """Creates an API key and returns its secret, which is not stored; see ``KeyFile.create``."""
     details = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
-    with audit_attempt(platform, KEY, name, "grant", details):
+    with audit_attempt(platform, KEY_KIND, name, "grant", details):
         return platform.keys().create(name, only, length, role, projects)
 
 
@@ -42,7 +42,7 @@ def _key_row(key: Key) -> ListedApiKey:
     if not key.project:
         del row["project"]
     if key.only:
-        row["only"] = list(written_patterns(key.only))
+        row["only"] = list(display_patterns(key.only))
     if key.role:
         row["role"] = key.role
     if key.projects:
@@ -54,5 +54,5 @@ def _key_row(key: Key) -> ListedApiKey:
 
 def revoke_key(platform: Platform, name: str) -> None:
     """Revokes an API key; see ``KeyFile.revoke``."""
-    with audit_attempt(platform, KEY, name, "revoke"):
+    with audit_attempt(platform, KEY_KIND, name, "revoke"):
         platform.keys().revoke(name)

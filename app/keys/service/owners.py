@@ -15,7 +15,7 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.permissions import require_role
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import KINDS
-from tondo.serving.web.project_keys import matches_in, project_of_key
+from tondo.serving.web.project_keys import matches_project_scope, project_of_key
 
 DEFAULT_PATTERNS = tuple(f"{kind}/*" for kind in KINDS)
 """The resource patterns for a project key that specifies neither patterns nor a role."""
@@ -68,7 +68,9 @@ def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
     subjects = {*projects_by_subject(in_project), *families}
     for pattern in only:
         kind = pattern.partition("/")[0]
-        if kind in KINDS and not any(matches_in(project, each, (pattern,)) for each in subjects):
+        if kind in KINDS and not any(
+            matches_project_scope(project, each, (pattern,)) for each in subjects
+        ):
             names = ", ".join(sorted(each for each in subjects if each.startswith(f"{kind}/"))[:10])
             hint = f"Choose from {names}." if names else f"Apply the project's {kind} first."
             raise NotFound(f"no resource in project {project} matches pattern {pattern!r}", hint)

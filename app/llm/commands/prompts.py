@@ -114,7 +114,7 @@ def evaluate(
 
     from tondo.app.installation.audit_log.record import audit_attempt
     from tondo.app.llm.service.assembly import open_runs
-    from tondo.app.llm.service.evaluation import GRADERS, Grading, read_cases, score_versions
+    from tondo.app.llm.service.evaluation import GRADERS, GraderConfig, read_cases, score_versions
     from tondo.app.llm.service.gateway_client import LlmClient, llm_address
     from tondo.app.llm.service.prompt_files import read_schema
 
@@ -127,7 +127,7 @@ def evaluate(
     ):
         if value and grader != required_grader:
             note(f"warning: {option} has no effect without --grader {required_grader}")
-    grading = Grading(grader, read_schema(schema) if schema else None, judge, rubric)
+    grading = GraderConfig(grader, read_schema(schema) if schema else None, judge, rubric)
     templates = [_load_template(version) for version in versions]
     test_cases = read_cases(cases, grading, templates)
 
@@ -154,7 +154,7 @@ def evaluate(
     }
     show_list(rows, columns, output, none="")
     if output is Output.table:
-        _show_worst(rows)
+        _show_worst_responses(rows)
     regressions = [row["version"] for row in rows if row["verdict"] == "worse"]
     if gate and regressions:
         raise AppError(
@@ -218,7 +218,7 @@ def _load_template(reference: str) -> PromptTemplate:
         return resolve_prompt(platform(), declaring.local_identity(), reference)
 
 
-def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
+def _show_worst_responses(rows: Sequence[PromptEvaluation]) -> None:
     """Prints the lowest-scoring responses and the grader's reasons."""
     results: list[_VersionCaseResult] = [
         {"version": row["version"], **result} for row in rows for result in row["answers"]

@@ -72,13 +72,15 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
     listen_on_own_address()
     platform = open_primary_platform(home)
     load_provider_secrets(platform.home.provider_secrets)
-    app = make_gateway(platform, replica, open_ledger(platform.settings), RayMeters())
+    app = create_gateway_app(platform, replica, open_ledger(platform.settings), RayMeters())
     enable_write_coalescing()
     FastLane.open(app)
     return app
 
 
-def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meters) -> GatewayApp:
+def create_gateway_app(
+    platform: Platform, replica: str, ledger: Ledger, meters: Meters
+) -> GatewayApp:
     """Builds the gateway app from the platform's configuration and the given ledger and meters."""
     files, clock = LlmHome.of(platform), SystemClock()
     metrics = MetricsRecorder(meters)

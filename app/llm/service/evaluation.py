@@ -36,7 +36,7 @@ GRADERS = ("exact", "regex", "schema", "judge")
 
 
 @dataclass(frozen=True, slots=True)
-class Grading:
+class GraderConfig:
     """Grader configuration: the grader type, plus a JSON schema or a judge model and rubric."""
 
     name: str = "exact"
@@ -78,7 +78,7 @@ class VersionScore:
 async def score_versions(
     templates: Sequence[PromptTemplate],
     cases: Sequence[Mapping[str, Any]],
-    grading: Grading,
+    grading: GraderConfig,
     client: LlmClient,
     store: RunStore,
     at: int,
@@ -135,7 +135,7 @@ def _render_question(template: PromptTemplate, variables: Mapping[str, Any]) -> 
 
 
 def read_cases(
-    path: Path, grading: Grading, templates: Sequence[PromptTemplate] = ()
+    path: Path, grading: GraderConfig, templates: Sequence[PromptTemplate] = ()
 ) -> list[dict[str, Any]]:
     """Reads test cases (``variables`` and ``expected``) from a JSON Lines or YAML file.
 

@@ -79,7 +79,7 @@ def _monthly_budget(platform: Platform, kind: str, name: str) -> float:
     return limits.usd_per_month if limits else 0.0
 
 
-def accounts_of(
+def project_accounts(
     platform: Platform, projects: Collection[str], unlimited: bool = True
 ) -> list[LlmAccount]:
     """Returns the accounts of the given projects, including their users' and keys' accounts."""

@@ -25,7 +25,7 @@ from tondo.genai_gateway.guardrails.steps import Guard, GuardrailReport, InputVi
 from tondo.genai_gateway.money.tokens import text_of
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 
-_SEED, _COUNT, _THRESHOLD = 7, 1_000, 0.5
+_SEED, _SAMPLE_COUNT, _THRESHOLD = 7, 1_000, 0.5
 _SENTENCE_TEMPLATES = (
     "Please write down {}, it is new.",
     "My old one was wrong: {}",
@@ -106,15 +106,19 @@ def measure_detectors() -> list[DetectorAccuracy]:
     for n, (name, kind, locales, generate) in enumerate(_VALUE_GENERATORS):
         fake = Faker(list(locales))
         fake.seed_instance(_SEED + n)
-        values = [generate(fake) for _ in range(_COUNT)]
+        values = [generate(fake) for _ in range(_SAMPLE_COUNT)]
         texts = [
             (_SENTENCE_TEMPLATES[i % 4].format(value), value) for i, value in enumerate(values)
         ]
         detect = partial(_detects, personal_detector((name,)), kind)
-        rows.append(_measure(_DISPLAY_NAMES.get(n, name), source, detect, texts, negatives))
+        rows.append(
+            _measure_detector(_DISPLAY_NAMES.get(n, name), source, detect, texts, negatives)
+        )
     secrets = secrets_detector()
     rows.append(
-        _measure("secrets", source, lambda text, _: bool(secrets.find(text)), [], negatives)
+        _measure_detector(
+            "secrets", source, lambda text, _: bool(secrets.find(text)), [], negatives
+        )
     )
     return rows + list(
         _measure_injection_detector(load_corpus(), f"bastioncorpus {version('bastioncorpus')}")
@@ -128,7 +132,7 @@ def _detects(detector: Detector, kind: str, text: str, value: str) -> bool:
     return (start, start + len(value)) in spans if value else bool(spans)
 
 
-def _measure(
+def _measure_detector(
     detector: str,
     dataset: str,
     detect: Callable[[str, str], bool],
@@ -156,14 +160,16 @@ def _measure_injection_detector(corpus: Any, dataset: str) -> Iterator[DetectorA
     attacks = [row for row in corpus if row.label != "benign"]
     for category in sorted({row.category for row in attacks}):
         texts = [(row.text, row.text) for row in attacks if row.category == category]
-        yield _measure(f"injection: {category}", dataset, detect, texts, [])
-    yield _measure("injection", dataset, detect, [(r.text, r.text) for r in attacks], negatives)
+        yield _measure_detector(f"injection: {category}", dataset, detect, texts, [])
+    yield _measure_detector(
+        "injection", dataset, detect, [(r.text, r.text) for r in attacks], negatives
+    )
 
 
 def _harmless_samples(fake: Any) -> Iterator[str]:
     """Yields negative samples: messages with values that resemble personal data but are not."""
     fake.seed_instance(_SEED)
-    for _ in range(_COUNT):
+    for _ in range(_SAMPLE_COUNT):
         yield (
             f"{fake.paragraph()} Order {fake.random_number(digits=12, fix_len=True)} of"
             f" {fake.date()} {fake.time()}, ISBN {fake.isbn13()}, account {fake.bban()},"

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.expired_rows import expired_join_remarks
-from tondo.app.data.service.large_work import create_join, runner_for
+from tondo.app.data.service.large_work import create_join, select_runner
 from tondo.app.data.service.load_lock import load_lock
 from tondo.app.data.service.origins import Origin, origin_summary_entry, origins_from_summary
 from tondo.app.data.service.retrieval import cast_spine_file
@@ -149,7 +149,10 @@ def _write_predictions(
             predictions = pq.read_table(target)
             with platform.catalog() as catalog:
                 _check_source_timestamps(catalog, out, predictions)
-            markers = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
+            markers = {
+                TABLE_PROJECT: project,
+                **_build_lineage_entries(lake, spine, out, version.family),
+            }
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
                 lake.create(TableSpec(out, predictions.schema.remove_metadata()))
@@ -185,7 +188,7 @@ def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table
                 )
 
 
-def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
+def _build_lineage_entries(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
     """Builds the snapshot summary entries that record where the predictions came from.
 
     If the table contains predictions from a release that did not record lineage, an empty origin is
@@ -213,7 +216,7 @@ def _predict(
 ) -> int:
     """Scores the joined rows into ``out``, staging them in shared storage for remote nodes."""
     rows = pq.read_metadata(joined).num_rows
-    run, exchange = runner_for(platform, "predictions", rows, advance)
+    run, exchange = select_runner(platform, "predictions", rows, advance)
     if not exchange:
         return predict_file(model, joined, out, joined.parent, run)
     with scratch_at(exchange) as scratch:

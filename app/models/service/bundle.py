@@ -21,7 +21,7 @@ FORMAT = 1
 MOST_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MAX_RECORD_BYTES = 50_000_000
-_RECORD, _SIGNATURE = "tondo-version.json", "signature.json"
+_RECORD_FILE, _SIGNATURE_FILE = "tondo-version.json", "signature.json"
 _SIGNATURE_PREFIX = b"tondo model version\n"
 """A prefix of the signed data, so the signature cannot be reused for another purpose."""
 _SUFFIX = ".tondo"
@@ -74,7 +74,7 @@ def is_bundle(file: Path) -> bool:
         return False
     try:
         with zipfile.ZipFile(file) as archive:
-            return _RECORD in archive.namelist()
+            return _RECORD_FILE in archive.namelist()
     except _CORRUPTION_ERRORS:
         with file.open("rb") as stream:
             return stream.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
@@ -96,8 +96,8 @@ def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path]
     content = orjson.dumps({"format": FORMAT, **record, "files": sizes})
     signature = sign(key, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr(_RECORD, content)
-        archive.writestr(_SIGNATURE, orjson.dumps(asdict(signature)))
+        archive.writestr(_RECORD_FILE, content)
+        archive.writestr(_SIGNATURE_FILE, orjson.dumps(asdict(signature)))
         for name, path in files.items():
             archive.write(path, name)
     return signature.key
@@ -124,11 +124,11 @@ def open_bundle(file: Path) -> Iterator[Bundle]:
 def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     if any(each.compress_type not in _COMPRESSION_METHODS for each in archive.infolist()):
         raise DamagedData("unsupported compression method", _REEXPORT_HINT)
-    if _SIGNATURE not in archive.namelist():
+    if _SIGNATURE_FILE not in archive.namelist():
         raise BadInput("the file is not signed", "Create the file with tondo models export.")
-    content = _read_entry(archive, _RECORD)
+    content = _read_entry(archive, _RECORD_FILE)
     try:
-        signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE)))
+        signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE_FILE)))
         is_signed = signature.fits(_SIGNATURE_PREFIX + content)
     except (TypeError, ValueError):
         is_signed = False

@@ -12,7 +12,7 @@ from tondo.app.control.client import control
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import CompressionResult, CompressionVariant
-from tondo.app.models.service.rebuild import RecordedRun, recorded_run, retraining_slot
+from tondo.app.models.service.rebuild import RecordedRun, restore_run_inputs, retraining_slot
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Run
@@ -21,7 +21,7 @@ from tondo.app.runs.service.served_training import SERVED_AT, compatible_version
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.compression.variants import ORIGINAL, Variant, choose, variants
+from tondo.training.compression.variants import ORIGINAL, Variant, build_variants, select_variant
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
@@ -44,7 +44,7 @@ def compress(
     """Evaluates variants on a version's test rows and picks the cheapest acceptable one.
 
     ``max_loss`` limits the loss in the primary metric (default: 0.5% of its value). ``register``
-    saves the variant as a child version. Raises the same errors as ``recorded_run``.
+    saves the variant as a child version. Raises the same errors as ``restore_run_inputs``.
     """
     check_whole(version)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
@@ -55,7 +55,7 @@ def compress(
         )
     limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("load inputs", 0, 0)
-    with recorded_run(platform, version) as run:
+    with restore_run_inputs(platform, version) as run:
         context = RunContext(
             run.model,
             run.frame,
@@ -67,10 +67,10 @@ def compress(
         )
         served_features = _served_features(platform, run.frame.plan)
         with retraining_slot(platform, version, run):
-            candidates, skipped = variants(
+            candidates, skipped = build_variants(
                 context, version.version, package, limit, served_features
             )
-        best, reason = choose(candidates, limit)
+        best, reason = select_variant(candidates, limit)
         should_register = register and best.name != ORIGINAL
         return {
             "model": version.name,

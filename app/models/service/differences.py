@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import ModelDifference
-from tondo.app.models.service.rebuild import recorded_run
+from tondo.app.models.service.rebuild import restore_run_inputs
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.fingerprint import covers
 from tondo.features.system.progress import ProgressCallback
@@ -16,7 +16,7 @@ from tondo.training import steps
 from tondo.training.comparison import MIN_UNSEEN_ROWS, unseen_rows
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
-from tondo.training.evaluation_page.numbers import difference
+from tondo.training.evaluation_page.numbers import paired_difference
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.label_change import Label, label_change
 from tondo.training.learned_rows import load_seen_rows
@@ -36,7 +36,7 @@ def measure_difference(
 
     The older version's training rows are excluded. ``low`` and ``high`` bound the 95% interval.
     Raises BadInput if too few rows remain, or if the labels, outputs or features differ. Also
-    raises the errors of ``recorded_run``.
+    raises the errors of ``restore_run_inputs``.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
     old, new = (Label(each.target, each.lineage.training_set) for each in (older, newer))
@@ -45,7 +45,7 @@ def measure_difference(
         raise BadInput(what, "Compare versions that were trained on the same label.")
     packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
     advance("load test rows", 0, 0)
-    with recorded_run(platform, newer) as run:
+    with restore_run_inputs(platform, newer) as run:
         trainer = LazyTrainer(partial(in_process_trainer, run.model))
         context = RunContext(
             run.model,
@@ -77,7 +77,7 @@ def measure_difference(
     first_value, second_value = [
         MEASURES[output_spec.kind][metric](each, output_spec) for each in rows
     ]
-    change, margin = difference(rows[0], rows[1], output_spec, metric)
+    change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {

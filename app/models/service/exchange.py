@@ -61,7 +61,7 @@ def import_file(
 
     ``trust`` lists signing keys to trust in addition to those in the settings.
     """
-    from tondo.app.runs.service.training import run_here
+    from tondo.app.runs.service.training import run_in_process
 
     assert request.file is not None
     if not request.file.exists():
@@ -71,7 +71,7 @@ def import_file(
         if trusted:
             what = f"{request.file.name} was not written by tondo models export"
             raise BadInput(what, "Remove --trust: only exported versions are signed.")
-        return run_here(platform, request, advance)
+        return run_in_process(platform, request, advance)
     options = request.project, request.promote, request.fill, request.positive_class
     if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(

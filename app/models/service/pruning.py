@@ -14,7 +14,7 @@ from typing import Any
 from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import SPECS, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
-from tondo.app.data.service.served_log import may_have_served
+from tondo.app.data.service.served_log import logged_version_filter
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import ModelPruningCandidate, ModelPruningResult
@@ -146,7 +146,9 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     """
     with platform.catalog() as catalog:
         resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
-        runs = [current_state(platform, run) for run in catalog.in_phase("Run", *ACTIVE_PHASES)]
+        runs = [
+            current_state(platform, run) for run in catalog.list_by_phase("Run", *ACTIVE_PHASES)
+        ]
     active_runs = {
         r.resource.spec["model"]: r.resource.address
         for r in runs
@@ -154,7 +156,7 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     }
     deployed = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
     families = {DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployed}
-    has_served = cache(partial(may_have_served, platform.lake()))
+    has_served = cache(partial(logged_version_filter, platform.lake()))
     consumers: dict[Any, str] = {}
     """Maps a (family, version) pair or a package digest to the resource that uses it."""
     for stored in resources:

@@ -33,13 +33,13 @@ from tondo.features.reading.files import file_digest
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import import_folders
 from tondo.training.canvas import CanvasModel
-from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, student
+from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, build_student
 from tondo.training.dataset import TrainingFrame
-from tondo.training.earlier_baseline import with_earlier_baseline
+from tondo.training.earlier_baseline import with_legacy_baseline
 from tondo.training.gallery import MemoryGallery, ModelVersion
 from tondo.training.package import Package, load_package
 from tondo.training.package.parity import RECORDED_TOLERANCE
-from tondo.training.package.samples import scores_of
+from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
@@ -58,7 +58,7 @@ class RecordedRun:
 
 
 @contextmanager
-def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[RecordedRun]:
+def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[RecordedRun]:
     """Temporarily restores the code and training rows that produced a version.
 
     Raises NotFound if an input is missing, Conflict if rows were erased, and BadInput if the
@@ -118,7 +118,7 @@ def _restore_train_step(
             f"Create a new variant: tondo models compress {teacher.name} --register",
         )
     package = load_package(platform.artifacts().path(teacher.digest), teacher.digest)
-    return student(model, teacher.version, package)
+    return build_student(model, teacher.version, package)
 
 
 @contextmanager
@@ -209,10 +209,10 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
 def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback) -> RebuiltModel:
     """Retrains a version and verifies its package digest. A missing package is restored.
 
-    Raises DamagedData if the result differs, as well as the errors of ``recorded_run``.
+    Raises DamagedData if the result differs, as well as the errors of ``restore_run_inputs``.
     """
     advance("load inputs", 0, 0)
-    with recorded_run(platform, version) as run, retraining_slot(platform, version, run):
+    with restore_run_inputs(platform, version) as run, retraining_slot(platform, version, run):
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),
@@ -225,7 +225,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
             outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
         if package.digest != version.digest:
-            package = with_earlier_baseline(package, outputs["prepare"].value)
+            package = with_legacy_baseline(package, outputs["prepare"].value)
         if package.digest != version.digest:
             raise _digest_mismatch_error(platform, version, package)
         was_lost = version.digest not in ports.artifacts
@@ -265,7 +265,9 @@ def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: P
         stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
     except (NotFound, DamagedData):
         return ""
-    max_difference = difference_from_recorded(scores_of(stored), scores_of(rebuilt.samples()))
+    max_difference = difference_from_recorded(
+        recorded_scores(stored), recorded_scores(rebuilt.samples())
+    )
     if not math.isfinite(max_difference):
         return ""
     rows = f"; predictions on {stored.num_rows} sample rows"

@@ -37,7 +37,7 @@ from tondo.app.models.results import (
     ModelSources,
 )
 from tondo.app.runs.service.costs import prediction_costs
-from tondo.app.runs.service.run_search import read_condition
+from tondo.app.runs.service.run_search import parse_condition
 from tondo.app.times import format_time, parse_time
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
@@ -249,7 +249,7 @@ def label(
     return {"version": version.name, "labels": data["labels"]}
 
 
-def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
+def alias_history_rows(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
     """Converts a family's alias history to result rows."""
     return [
         {
@@ -315,7 +315,7 @@ def search(
             hint = "Pass the last version of the previous page, as FAMILY:VERSION."
             raise BadInput(f"{after!r} is not a valid page cursor", hint)
         cursor = family, number
-    parts = map(read_condition, conditions)
+    parts = map(parse_condition, conditions)
     query = registry.Search(
         tuple(
             registry.Condition(n, operator, parse_time(v) if n in _TIME_FIELDS else v)

@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Condition, Status
 from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.check_failures import failure_of
@@ -31,7 +31,7 @@ from tondo.app.runs.service.training import start_or_run_locally
 from tondo.features.errors import is_transient
 from tondo.features.system.progress import ProgressCallback
 
-Train = Callable[[RunRequest], None]
+TrainCallback = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
 _MAX_RESULTS = 60
 """The number of check results retained per monitor."""
@@ -120,7 +120,9 @@ def _unconfirmed_drift(history: Sequence[RecordedDriftCheck], result: DriftResul
     )
 
 
-def start_retraining(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
+def start_retraining(
+    result: DriftResult, decisions: Mapping[str, Decision], train: TrainCallback
+) -> str:
     """Starts a training run if any rule requests it. Returns the run id, or "" otherwise.
 
     One run satisfies all rules, since further runs would train on the same data.
@@ -176,7 +178,7 @@ def record_drift_result(
         name: (isinstance(decision, Retrain) or decision.alert, decision.why)
         for name, decision in (decisions or {}).items()
     }
-    status = status_data(Status(0, phase, (condition,), detail))
+    status = serialize_status(Status(0, phase, (condition,), detail))
     commands.ask("record_check", {"name": result.monitor, "status": status, "rules": rules})
 
 
@@ -186,7 +188,9 @@ def record_failure(
     """Records a failed check and the consecutive failure count. Any alert stays open."""
     detail = {"at": now, "problem": reason, "failures": failures}
     status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, reason),), detail)
-    commands.ask("record_check", {"name": monitor, "status": status_data(status), "rules": None})
+    commands.ask(
+        "record_check", {"name": monitor, "status": serialize_status(status), "rules": None}
+    )
 
 
 def _phase(result: DriftResult) -> str:

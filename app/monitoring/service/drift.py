@@ -32,7 +32,10 @@ from tondo.app.monitoring.policy.retraining import (
 from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck, DriftOmissions
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.freshness import Freshness, check_freshness
-from tondo.app.monitoring.service.indirect_texts import compare_string_columns, indirect_texts
+from tondo.app.monitoring.service.indirect_texts import (
+    compare_string_columns,
+    indirect_string_columns,
+)
 from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.service.served_rows import input_histograms, served_rows
@@ -186,7 +189,9 @@ def check_drift(
             version, remarks = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
-    string_columns = [name for name in indirect_texts(package) if _is_monitored(name, spec)]
+    string_columns = [
+        name for name in indirect_string_columns(package) if _is_monitored(name, spec)
+    ]
     if string_columns:  # these columns are tested separately, so split alpha between the two tests
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
     read_rows = cache(partial(_read_window, platform, package, version.version, spec, window))
@@ -331,7 +336,7 @@ def _reference_histograms(
     """Returns the training histograms for the monitored columns."""
     baseline = package.baseline()
     bins = {**baseline.features, **{score_name(n): b for n, b in baseline.scores.items()}}
-    names = select_columns(spec.columns, [*bins, *indirect_texts(package)])
+    names = select_columns(spec.columns, [*bins, *indirect_string_columns(package)])
     return {n: reference_histogram(bins[n]) for n in names if n in bins and n not in exclude}
 
 

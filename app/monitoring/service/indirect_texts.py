@@ -21,7 +21,7 @@ from tondo.training.package.baseline import text_bins, text_codes
 from tondo.training.package.columns import MAX_CATEGORIES, TEXT, frequent_texts
 
 
-def indirect_texts(package: Package) -> list[str]:
+def indirect_string_columns(package: Package) -> list[str]:
     """Returns the string inputs that have no stored histogram, excluding tokenized free text."""
     columns = (column for column in package.manifest.columns if not column.tokenizer)
     inputs = {name for column in columns for name in column.expr.names()}

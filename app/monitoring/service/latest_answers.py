@@ -23,7 +23,9 @@ _COLUMNS = [
 ]
 
 
-def latest_answers(lake: MaintainedLake, family: str, limit: int) -> list[LoggedPrediction]:
+def read_latest_predictions(
+    lake: MaintainedLake, family: str, limit: int
+) -> list[LoggedPrediction]:
     """Returns a family's latest predictions, newest first."""
     rows = list[dict[str, Any]]()
     for table in prediction_tables(lake, table_name(family)):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.served_models import deployed_models, projects_in
+from tondo.app.catalog.served_models import deployed_models, project_specs
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.monitoring.policy.model_health import (
@@ -19,9 +19,9 @@ from tondo.app.monitoring.policy.model_health import (
 )
 from tondo.app.monitoring.results.quality import ModelHealth
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.slo.policy.service_levels import WINDOW, Counts, budget_usage
+from tondo.app.slo.policy.service_levels import WINDOW, SloCounts, budget_usage
 from tondo.app.slo.service.ledger import SloLedger
-from tondo.features.offline.training_set import RECORD
+from tondo.features.offline.training_set import RECORD_FILE
 from tondo.training.gallery import ModelVersion
 
 
@@ -41,7 +41,7 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
             owner = _owner(resources, version)
-            record = platform.home.training_sets / version.lineage.training_set / RECORD
+            record = platform.home.training_sets / version.lineage.training_set / RECORD_FILE
             is_rebuildable = bool(version.lineage.training_set) and record.exists()
             gate_failure = gate_block_reason(catalog, gallery, version)
             findings = list(assess_version(version, owner, gate_failure, is_rebuildable, now))
@@ -67,7 +67,7 @@ def _deployment_facts(
 ) -> dict[str, DeploymentFacts]:
     """Returns each deployment's safeguards and monitoring results, by family."""
     counts = SloLedger(home.levels).recent_counts(WINDOW, now)
-    projects, facts = projects_in(resources.values()), dict[str, DeploymentFacts]()
+    projects, facts = project_specs(resources.values()), dict[str, DeploymentFacts]()
     for model, (resource, spec) in deployed_models(resources.values()).items():
         project, family = projects[resource.project], resources.get(f"ModelFamily/{spec.family}")
         check = latest_check(home, family.spec["service"] if family else "")
@@ -78,6 +78,6 @@ def _deployment_facts(
             has_fallback=bool(fallback.model) or fallback.constant is not None,
             monitors=phases[spec.family],
             checked=(check["at"], check["mismatches"]) if check and check["values"] else None,
-            spent=budget_usage(counts.get(model, Counts()), project.slo.availability),
+            spent=budget_usage(counts.get(model, SloCounts()), project.slo.availability),
         )
     return facts

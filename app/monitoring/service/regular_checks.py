@@ -8,7 +8,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.catalog.served_models import served_models, services_of
+from tondo.app.catalog.served_models import served_models, services_by_family
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -47,7 +47,7 @@ class PeriodicChecks:
         active = {
             deployment.name for m, deployment in served_models(resources).items() if m in requests
         }
-        services = services_of(self.catalog.resources("ModelFamily"))
+        services = services_by_family(self.catalog.resources("ModelFamily"))
         due_times = {}
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")

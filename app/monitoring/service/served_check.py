@@ -11,8 +11,8 @@ import pyarrow as pa
 
 from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.data.service import served_log
-from tondo.app.data.service.online import land
-from tondo.app.data.service.served_log import FamilyFilter, logged_row
+from tondo.app.data.service.online import flush_to_lake
+from tondo.app.data.service.served_log import FamilyFilter, find_logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -50,7 +50,7 @@ def check(
     service = platform.called("FeatureService", service)
     plan, lake = resolve(library, service), platform.lake()
     advance("flushing the logs", 0, 3)
-    land(platform, library)
+    flush_to_lake(platform, library)
     advance("reading the prediction log", 1, 3)
     parts = list(_rows_by_plan(platform, lake, plan))
     if not parts:
@@ -79,7 +79,7 @@ def _rows_by_plan(
             for model_plan in model_plans or [plan]:
                 plans.setdefault(model_plan.fingerprint, (model_plan, set()))[1].add(version)
     for model_plan, versions in plans.values():
-        log_rows = served_log.logged_rows(lake, model_plan, versions)
+        log_rows = served_log.read_logged_rows(lake, model_plan, versions)
         if log_rows is not None:
             yield model_plan, log_rows
 
@@ -183,7 +183,7 @@ def get_prediction_record(
     NotFound if the request is not in the log.
     """
     lake = platform.lake()
-    row = logged_row(lake, request, is_visible)
+    row = find_logged_row(lake, request, is_visible)
     entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
@@ -222,7 +222,7 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
             f"the package for {version[0]}:{version[1]} is missing, so its features are unknown",
             "Features can be recomputed only for versions whose package still exists.",
         )
-    land(platform, platform.library())
+    flush_to_lake(platform, platform.library())
     log_rows = consistency.comparable_rows(
         plan, lake, served_log.to_logged_rows(row, plan), platform.clock.now()
     )

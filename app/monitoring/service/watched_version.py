@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.production import production_version
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.specs import DeploymentSpec
@@ -47,5 +47,5 @@ def watched_version(
 
 def _served_version(gallery: Gallery, deployment: StoredResource) -> ModelVersion:
     spec = DeploymentSpec.model_validate(deployment.resource.spec)
-    serving = progress_of(deployment.status).serving
+    serving = progress_from_status(deployment.status).serving
     return gallery.get(spec.family, serving.version if serving else spec.reference)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.definitions import library_of, refresh_nested_definitions
+from tondo.app.catalog.definitions import build_library, refresh_nested_definitions
 from tondo.app.catalog.differences import changed_fields
 from tondo.app.catalog.history import earlier_generation
 from tondo.app.catalog.names import with_own_names
@@ -171,7 +171,7 @@ def _with_local_warnings(
 ) -> ChangeSet:
     """Adds warnings that the control plane cannot compute: unknown names and missing history."""
     warnings = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
-    warnings += _open_view_warnings(platform, resources)
+    warnings += _inferred_schema_warnings(platform, resources)
     return _with_warnings(with_history_notes(platform, resources, planned), warnings)
 
 
@@ -179,7 +179,7 @@ def _with_warnings(planned: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
     return {**planned, "warnings": list(dict.fromkeys([*planned["warnings"], *warnings]))}
 
 
-def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
+def _inferred_schema_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
     """Yields unit warnings for views whose source schema is inferred from a table."""
     for resource in resources:
         view = resource.definition if resource.kind == "FeatureView" else None
@@ -232,7 +232,7 @@ def preview_library(platform: Platform, path: Path) -> Library:
     resources = load_path(path, platform.known_views()).resources
     with platform.catalog() as catalog:
         qualified = with_own_names(resources, catalog.resources())
-        library = library_of(qualified, catalog.replaced("FeatureView"))
+        library = build_library(qualified, catalog.replaced("FeatureView"))
     return platform.with_table_schemas(library)
 
 

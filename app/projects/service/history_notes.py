@@ -12,7 +12,7 @@ from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
 )
-from tondo.app.catalog.specs import reference_of
+from tondo.app.catalog.specs import parse_version_reference
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
@@ -67,7 +67,8 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
                 continue
             with suppress(NotFound):  # the referenced version may not be trained yet
                 versions = (
-                    gallery.get(family, reference_of(s["version"])) for s in (new_spec, old_spec)
+                    gallery.get(family, parse_version_reference(s["version"]))
+                    for s in (new_spec, old_spec)
                 )
                 if warning := replacement_warning(*versions):
                     yield f"{deployment.address}: {warning}"

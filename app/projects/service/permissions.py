@@ -17,7 +17,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
 from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
-from tondo.app.operations.reach import ChangePermissions, role_for
+from tondo.app.operations.reach import ChangePermissions, required_role_for_kind
 from tondo.app.projects.service.applying import PlannedChange
 from tondo.serving.errors import Forbidden
 
@@ -115,7 +115,9 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
         if item["action"] == "unchanged":
             continue
         if address in current:
-            require_role(who, role_for(item["kind"]), resource_project(current[address], {}))
+            require_role(
+                who, required_role_for_kind(item["kind"]), resource_project(current[address], {})
+            )
         elif item["kind"] == "ModelFamily" and item["name"] in families:
             # The new family would take over the versions already registered under this name.
             require_role(who, Role.OWNER, last_owner.get(address, EVERYWHERE))

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from tondo.app.catalog.dependents import REFERENCE_FIELDS, reference_field, referenced_resource
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
-from tondo.app.catalog.version_facts import metrics_in
+from tondo.app.catalog.version_facts import referenced_metrics
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.source_lines import location_prefix
@@ -77,7 +77,7 @@ def _metric_warnings(gallery: Gallery, resources: Sequence[Resource]) -> Iterato
     if not rules or not gallery.families():
         return
     for rule in rules:
-        for name in sorted(metrics_in(rule.spec["only_if"])):
+        for name in sorted(referenced_metrics(rule.spec["only_if"])):
             if problem := _metric_warning(gallery, name):
                 prefix = location_prefix(rule, "spec", "only_if")
                 yield f"{prefix}{rule.address}: {problem}"

@@ -10,12 +10,16 @@ from fnmatch import fnmatchcase
 from functools import cached_property
 
 from tondo.app.catalog.conditions import evaluate
-from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import family_scopes
-from tondo.app.catalog.served_models import deployed_models, plan_of, services_of
+from tondo.app.catalog.served_models import (
+    deployed_models,
+    deployment_feature_plan,
+    services_by_family,
+)
 from tondo.app.catalog.specs import ProjectSpec
-from tondo.app.catalog.version_facts import example_facts, metrics_in, threshold_warnings
+from tondo.app.catalog.version_facts import example_facts, referenced_metrics, threshold_warnings
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.installation.compose import Platform
@@ -110,9 +114,9 @@ class _NameChecker:
         """The entity key and request field types per deployed model, where resolvable."""
         fields = {}
         with suppress(DefinitionError):  # definitions may need others that the caller cannot see
-            library, services = library_of(self.resources), services_of(self.resources)
+            library, services = build_library(self.resources), services_by_family(self.resources)
             for model, (_, spec) in deployed_models(self.resources).items():
-                if (plan := plan_of(services, library, spec)) is not None:
+                if (plan := deployment_feature_plan(services, library, spec)) is not None:
                     fields[model] = {**plan.request_columns, **plan.key_columns}
         return fields
 
@@ -185,7 +189,9 @@ class _NameChecker:
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
         metrics = sorted({metric for family in families for metric in _metrics_of(family)})
-        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if metrics else ():
+        for name in (
+            sorted(referenced_metrics(rule.spec["only_if"]) & {*_METRICS}) if metrics else ()
+        ):
             if name not in metrics:
                 yield f"model {pattern} is evaluated with {', '.join(metrics)}, not {name}."
 
@@ -199,7 +205,9 @@ class _NameChecker:
             yield f"{error.what}. {error.hint}"
         yield from threshold_warnings(condition)
         # Once there are versions, their metrics are checked. Models may add metrics of their own.
-        for name in () if self.has_versions else sorted(metrics_in(condition) - {*_METRICS}):
+        for name in (
+            () if self.has_versions else sorted(referenced_metrics(condition) - {*_METRICS})
+        ):
             if matches := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
                 yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
 

@@ -23,7 +23,7 @@ from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
 from tondo.app.quotas.service.footprints import FootprintCache
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.features.durations import DAY, HOUR
-from tondo.features.offline.footprint import Footprint, loads
+from tondo.features.offline.footprint import Footprint, iter_batch_loads
 from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
@@ -54,7 +54,7 @@ class _Partition:
 
 
 @dataclass(frozen=True, slots=True)
-class _Definitions:
+class _ProjectDataSources:
     """A project's tables and streams at one catalog revision.
 
     Attributes:
@@ -72,7 +72,7 @@ class _Definitions:
     running: frozenset[str | None]
 
     @classmethod
-    def read(cls, catalog: Catalog, project: str) -> _Definitions:
+    def read(cls, catalog: Catalog, project: str) -> _ProjectDataSources:
         revision, current = catalog.revision(), _sources_with_projects(catalog.resources("Source"))
         sources = [*_sources_with_projects(catalog.replaced("Source")), *current]
         return cls(
@@ -91,13 +91,13 @@ class UsageMeter:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._lake: tuple[MaintainedLake, FootprintCache] | None = None
-        self._definitions: dict[str, _Definitions] = {}
+        self._definitions: dict[str, _ProjectDataSources] = {}
         self._logs: dict[tuple[str, int], Any] = {}
 
     def measure(self, project: str) -> DataUsage:
         """Measures a project's current usage. Raises Unavailable if a store is not responding."""
         now = self._platform.clock.now()
-        definitions = self._definitions_of(project)
+        definitions = self._load_definitions(project)
         # Read the logs before the lake, so that events flushed in between are not missed.
         streams = [
             (source, self._partitions(source)) for source in self._sources_with_logs(definitions)
@@ -125,7 +125,7 @@ class UsageMeter:
                 return {}, []
             lake = self._platform.lake()
             self._lake = lake, FootprintCache(lake, self._platform.home.run / "footprints")
-        (lake, footprints), definitions = self._lake, self._definitions_of(project)
+        (lake, footprints), definitions = self._lake, self._load_definitions(project)
         ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
             table, log = name.removesuffix(DEAD_LETTERS), family_table(name)
@@ -144,14 +144,16 @@ class UsageMeter:
         while self._logs:
             self._logs.popitem()[1].close()
 
-    def _definitions_of(self, project: str) -> _Definitions:
+    def _load_definitions(self, project: str) -> _ProjectDataSources:
         with self._platform.catalog() as catalog:
             definitions = self._definitions.get(project)
             if definitions is None or definitions.revision != catalog.revision():
-                definitions = self._definitions[project] = _Definitions.read(catalog, project)
+                definitions = self._definitions[project] = _ProjectDataSources.read(
+                    catalog, project
+                )
         return definitions
 
-    def _sources_with_logs(self, definitions: _Definitions) -> list[Source]:
+    def _sources_with_logs(self, definitions: _ProjectDataSources) -> list[Source]:
         """Returns the project's sources whose event log may already exist.
 
         Other sources are skipped, because opening a missing log would create it.
@@ -196,7 +198,7 @@ def quota_pinned_snapshots(platform: Platform) -> frozenset[int]:
         for project in projects:
             limits = (quota.rows_per_day for quota in data_quotas_of(quotas, project).values())
             for table in meter.tables(project)[0] if any(limits) else ():
-                for before, load, _ in loads(lake.history(table)):
+                for before, load, _ in iter_batch_loads(lake.history(table)):
                     ids.update((before, load.id) if load.at >= start else ())
     return frozenset(id for id in ids if id is not None)
 

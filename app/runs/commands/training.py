@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.terminal.output import (
     Output,
@@ -42,7 +42,7 @@ Local = Annotated[
         show_default=False,
     ),
 ]
-Why = Annotated[str, typer.Option("--why", help="The reason, for the audit log.")]
+ReasonOption = Annotated[str, typer.Option("--why", help="The reason, for the audit log.")]
 
 
 class Step(StrEnum):
@@ -64,7 +64,7 @@ def train(
     promote: Promote = False,
     local: Local = None,
     run_id: Annotated[str, typer.Option("--run-id", hidden=True, help="The run ID.")] = "",
-    why: Why = "",
+    why: ReasonOption = "",
     if_new: Annotated[
         bool,
         typer.Option("--if-new", help="Skip training if data, code and parameters are unchanged."),
@@ -96,8 +96,8 @@ def train(
         "run": run_id,
     }
     run = run_training("train", model, request, project, is_local=local)
-    show_one(run, output, lambda: train_text(run))
-    show_next()
+    show_one(run, output, lambda: format_training_result(run))
+    suggest_next_command()
 
 
 def run_training(
@@ -109,7 +109,7 @@ def run_training(
     is_local: bool | None,
 ) -> FinishedRun:
     """Trains a model and shows progress. Ctrl-C cancels the run."""
-    current_client()._warn_of_other_code(model, project)
+    current_client()._warn_if_code_differs(model, project)
     if is_local is None:
         is_local = current_client()._is_job_driver()
         if not is_local and (reason := current_client()._why_here(model, request, project)):
@@ -136,7 +136,7 @@ def _cancel_or_detach(run_id: str) -> None:
     note(f"{run_id}: {run['phase'].lower()}: {run['message']}")
 
 
-def train_text(done: TrainingResult | FinishedRun) -> str:
+def format_training_result(done: TrainingResult | FinishedRun) -> str:
     """Formats a run's result: the version, metric and gate decision."""
     if done.get("nothingToDo"):
         return done["why"]

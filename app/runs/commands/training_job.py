@@ -13,9 +13,9 @@ from pathlib import Path
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import open_platform
-from tondo.app.runs.commands.training import train_text
+from tondo.app.runs.commands.training import format_training_result
 from tondo.app.runs.service.request import load_run_request
-from tondo.app.runs.service.training import run_here
+from tondo.app.runs.service.training import run_in_process
 from tondo.app.terminal.output import note, say
 from tondo.app.terminal.progress import progress
 
@@ -26,11 +26,11 @@ def main(folder: Path) -> int:
     title = f"{'tune' if request.search else 'train'} {request.family}"
     try:
         with progress(title, in_logs=True) as advance:
-            result = run_here(replace(open_platform(), project=STORED), request, advance)
+            result = run_in_process(replace(open_platform(), project=STORED), request, advance)
     except TondoError as error:
         note(f"Error: {error.what}\nHint: {error.hint}")
         return 1
-    say(train_text(result))
+    say(format_training_result(result))
     return 0
 
 

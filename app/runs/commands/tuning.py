@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.next_hint import show_next
+from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import parse_pairs
 from tondo.app.runs.commands.training import (
     Family,
     Local,
     Project,
     Promote,
-    Why,
+    ReasonOption,
+    format_training_result,
     run_training,
-    train_text,
 )
 from tondo.app.terminal.output import (
     Output,
@@ -73,7 +73,7 @@ def tune(
     project: Project = None,
     promote: Promote = False,
     local: Local = None,
-    why: Why = "",
+    why: ReasonOption = "",
     output: OutputOption = Output.table,
 ) -> None:
     """Tune a model's hyperparameters, then train and register the best model.
@@ -94,11 +94,15 @@ def tune(
         },
     }
     result = run_training("tune", model, request, project, is_local=local)
-    show_one(result, output, lambda: f"{tune_text(result['search'])}\n{train_text(result)}")
-    show_next()
+    show_one(
+        result,
+        output,
+        lambda: f"{format_tuning_result(result['search'])}\n{format_training_result(result)}",
+    )
+    suggest_next_command()
 
 
-def tune_text(search: TuningSummary) -> str:
+def format_tuning_result(search: TuningSummary) -> str:
     """Formats the best trials and a summary of the search."""
     rows = [trial for trial in search["trials"] if trial["state"] == "done"]
     names = list(dict.fromkeys(name for row in rows for name in row["parameters"]))

@@ -20,7 +20,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.submitters import inherited_variables
 from tondo.app.installation.other_nodes import pin_to_home
 from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.runs.service.limited_process import run_limited
+from tondo.app.runs.service.limited_process import run_with_limits
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.errors import Unavailable
@@ -40,7 +40,7 @@ from tondo.training.progress import silent
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
 
-_ERROR, _REQUEST, _WORKERS = "error.json", "request.json", "workers.json"
+_ERROR_FILE, _REQUEST_FILE, _WORKERS = "error.json", "request.json", "workers.json"
 _RETRIES = 3
 """The number of times a step is retried after losing its node."""
 
@@ -68,15 +68,15 @@ class IsolatedStepRunner:
             values.put(f"input-{index}", value)
         request: dict[str, Any] = {"home": str(self.home), "file": str(self.file)}
         request |= {"run": context.run_id, "step": step, "inputs": len(inputs)}
-        (folder / _REQUEST).write_bytes(orjson.dumps(request))
+        (folder / _REQUEST_FILE).write_bytes(orjson.dumps(request))
         status, exceeded_limit = self._run(needed, folder, f"{step}:{context.run_id}")
         if (folder / _WORKERS).exists():
             count(ComputeTime(**orjson.loads((folder / _WORKERS).read_bytes())))
         if exceeded_limit:
             hint = f"Raise the limit in step_resources, or reduce the work in {step}."
             raise TrainingError(f"step {step} {exceeded_limit}", hint)
-        if status and (folder / _ERROR).exists():
-            failure = ChildFailure.decode((folder / _ERROR).read_bytes())
+        if status and (folder / _ERROR_FILE).exists():
+            failure = ChildFailure.decode((folder / _ERROR_FILE).read_bytes())
             error_type = Unavailable if failure.is_transient else TrainingError
             raise error_type(failure.what, failure.hint)
         if status:
@@ -99,10 +99,10 @@ class IsolatedStepRunner:
         ]
         limits = folder / "log", resources.time_limit, resources.memory
         if self.connected is None:
-            return run_limited(command, *limits)
+            return run_with_limits(command, *limits)
         ray = self.connected()
         options = pin_to_home(Home(self.home), task_options(resources))
-        task = ray.remote(with_compute_time(run_limited, resources.gpus))
+        task = ray.remote(with_compute_time(run_with_limits, resources.gpus))
         task_ref = task.options(name=name, max_retries=_RETRIES, **options).remote(command, *limits)
         try:
             (status, limit), compute_time = ray.get(task_ref)
@@ -141,14 +141,14 @@ def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
 
 def _main(folder: Path) -> int:
     try:
-        request = orjson.loads((folder / _REQUEST).read_bytes())
+        request = orjson.loads((folder / _REQUEST_FILE).read_bytes())
         with user_errors(import_folders(Path(request["file"]))[1]):
             _run_step(folder, request)
     except Exception as error:
         traceback.print_exc()
         what, hint = f"{type(error).__name__}: {error}", f"See the log: {folder / 'log'}"
         failure = ChildFailure.of(error, default_what=what, default_hint=hint)
-        (folder / _ERROR).write_bytes(failure.encode())
+        (folder / _ERROR_FILE).write_bytes(failure.encode())
         return 1
     finally:
         (folder / _WORKERS).write_bytes(orjson.dumps(asdict(total_worker_time())))

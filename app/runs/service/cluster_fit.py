@@ -13,7 +13,7 @@ _GPU_TYPE = "accelerator_type:"
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class NodeCapacity:
     """A node's Ray resources and labels."""
 
     resources: Mapping[str, float]
@@ -41,7 +41,7 @@ class Node:
         return _format_resources(capacity)
 
 
-def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
+def check_schedulable(model: CanvasModel, nodes: Sequence[NodeCapacity]) -> None:
     """Raises BadInput if a step requests more resources than any node provides."""
     requirements = {"train": model.resources, **model.step_resources}
     for step, resources in requirements.items():
@@ -54,10 +54,12 @@ def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
             )
 
 
-def live_nodes(ray: Any) -> list[Node]:
+def live_nodes(ray: Any) -> list[NodeCapacity]:
     """Returns the live nodes of the connected Ray cluster."""
     return [
-        Node(node["Resources"], node.get("Labels") or {}) for node in ray.nodes() if node["Alive"]
+        NodeCapacity(node["Resources"], node.get("Labels") or {})
+        for node in ray.nodes()
+        if node["Alive"]
     ]
 
 

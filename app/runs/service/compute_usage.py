@@ -35,7 +35,7 @@ class Usage:
 
     def total(self) -> ComputeTime:
         """Returns the compute time used so far."""
-        _process.distribute()
+        _process_meter.distribute()
         return self._total
 
 
@@ -55,7 +55,7 @@ class _ProcessMeter:
                 usage._total += ComputeTime(delta.cpu / count, delta.gpu / count)
 
     @contextmanager
-    def charging(self, usage: Usage) -> Iterator[None]:
+    def charge_to(self, usage: Usage) -> Iterator[None]:
         with self._lock:
             self.distribute()
             self._running.append(usage)
@@ -67,7 +67,7 @@ class _ProcessMeter:
                 self._running.remove(usage)
 
 
-_process = _ProcessMeter()
+_process_meter = _ProcessMeter()
 
 
 @contextmanager
@@ -84,7 +84,7 @@ def track_usage(file: Path) -> Iterator[Usage]:
             save()
 
     saver = threading.Thread(target=save_periodically, name="tondo:usage", daemon=True)
-    with _process.charging(usage):
+    with _process_meter.charge_to(usage):
         saver.start()
         try:
             yield usage

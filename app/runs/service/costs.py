@@ -7,8 +7,8 @@ from tondo.app.runs.results import PredictionCosts, RunCosts
 from tondo.features.system.compute_time import ComputeTime
 from tondo.training.gallery import ModelVersion
 
-_HOUR_S = 3600
-_PREDICTIONS = 1_000
+_SECONDS_PER_HOUR = 3600
+_PREDICTIONS_PER_ESTIMATE = 1_000
 
 
 def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
@@ -16,7 +16,7 @@ def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
     parts = (time.cpu, prices.cpu_hour_price), (time.gpu, prices.gpu_hour_price)
     if any(seconds and not price for seconds, price in parts):
         return None
-    return _round(sum(seconds * price for seconds, price in parts) / _HOUR_S)
+    return _round(sum(seconds * price for seconds, price in parts) / _SECONDS_PER_HOUR)
 
 
 def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
@@ -32,9 +32,9 @@ def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> Predict
     """Returns the CPU time and cost of 1,000 predictions; empty if not measured."""
     if "row_us" not in version.profile:
         return {}
-    seconds = version.profile["row_us"] * _PREDICTIONS / 1e6
+    seconds = version.profile["row_us"] * _PREDICTIONS_PER_ESTIMATE / 1e6
     cost = cost_of(ComputeTime(seconds), prices)
-    return {"predictions": _PREDICTIONS, "cpuSeconds": _round(seconds), "cost": cost}
+    return {"predictions": _PREDICTIONS_PER_ESTIMATE, "cpuSeconds": _round(seconds), "cost": cost}
 
 
 def _round(number: float) -> float:

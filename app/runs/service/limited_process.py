@@ -18,7 +18,7 @@ from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
 _POLL_INTERVAL_S = 0.2
 
 
-def run_limited(
+def run_with_limits(
     command: Sequence[str], log: Path, time_limit: int = 0, memory: int = 0
 ) -> tuple[int, str]:
     """Runs a command; returns its exit status and the exceeded limit, or "" if none.

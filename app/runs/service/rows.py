@@ -29,7 +29,7 @@ from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_frame
 from tondo.training.gallery import Gallery
-from tondo.training.learnable_rows import check_rows, rows_of_split
+from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
 from tondo.training.progress import Progress, Report
 from tondo.training.sampling import sample_spine
@@ -106,7 +106,7 @@ class RowSource:
         rows, sources = spine_table(self.model, lake), self.platform.library().sources()
         spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)
         check_rows(self.model, spine)
-        spine = rows_of_split(self.model, spine)
+        spine = drop_rows_outside_splits(self.model, spine)
         if self.sample:
             spine = sample_spine(self.model, spine, self.sample)
         frames: dict[str, TrainingFrame] = {}

@@ -35,7 +35,7 @@ from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
 from tondo.app.runs.service.apart_steps import IsolatedStepRunner
-from tondo.app.runs.service.cluster_fit import check_fit, live_nodes
+from tondo.app.runs.service.cluster_fit import check_schedulable, live_nodes
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
@@ -105,20 +105,20 @@ class ProgressFormatter:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._step, self._rows = "", 0
+        self._step, self._create_row_source = "", 0
         self._first, self._since = 0, 0.0
 
     def __call__(self, progress: Progress) -> str:
         """Formats the step name with its current metrics and throughput."""
         if progress.step != self._step:
-            self._step, self._rows, self._first = progress.step, 0, 0
-        self._rows = progress.rows or self._rows
+            self._step, self._create_row_source, self._first = progress.step, 0, 0
+        self._create_row_source = progress.rows or self._create_row_source
         if not self._first:
             self._first, self._since = progress.done, self._clock()
         details = [f"{name} {score_text(value)}" for name, value in progress.numbers.items()]
         seconds = self._clock() - self._since
-        if self._rows and progress.done > self._first > 0 and seconds > 0:
-            rate = self._rows * (progress.done - self._first) / seconds
+        if self._create_row_source and progress.done > self._first > 0 and seconds > 0:
+            rate = self._create_row_source * (progress.done - self._first) / seconds
             details.append(f"{float(f'{rate:.2g}'):,.0f} rows/s")
         return f"{progress.step}: {', '.join(details)}" if details else progress.step
 
@@ -167,12 +167,12 @@ class Run:
                 write_result(self.folder, result)  # before the status, which clients poll
                 self._record(UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail)
         except BaseException as error:
-            interrupted = run_folder.interruption(self.folder, error)
+            interrupted = run_folder.as_interruption(self.folder, error)
             if interrupted is None:
                 what = write_error(self.folder, error).what
                 self._record_end(FAILED, what, usage, **failure_detail(error))
                 raise
-            canceled_by = run_folder.settle(self.folder, whoami())
+            canceled_by = run_folder.claim_outcome(self.folder, whoami())
             self._record_end(CANCELLED, f"cancelled by {canceled_by}", usage)
             raise interrupted from None
         return result
@@ -184,18 +184,18 @@ class Run:
     def _execute(self) -> TrainingResult:
         if self.request.file is not None:
             return self._import_file(self.request.file)
-        model, caching = self.model, self._caching()
+        model, caching = self.model, self._open_step_cache()
         check_parameters(model, caching.cache if caching else None)
         if model.without and self.recorded_inputs is None:
-            check_excluded_columns(model, self._rows.plans()[model.service])
+            check_excluded_columns(model, self._create_row_source.plans()[model.service])
         if self.request.search is not None:
             check_search(self.request.search, model, self.platform.settings)
         if self.cluster is not None and self.cluster.owned:  # an external one may scale up
-            check_fit(model, live_nodes(connect(self.cluster)))
+            check_schedulable(model, live_nodes(connect(self.cluster)))
         return self._run_model(model)
 
     def _import_file(self, path: Path) -> TrainingResult:
-        plan = self._rows.plans()[self.model.service]
+        plan = self._create_row_source.plans()[self.model.service]
         with unpack_model(path) as (file, logged):
             names, family = logged.columns, self.model
             model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
@@ -280,7 +280,7 @@ class Run:
         return column_period_remarks(external, external.latest(), values)
 
     @property
-    def _rows(self) -> RowSource:
+    def _create_row_source(self) -> RowSource:
         report, sample = self._report, self.request.sample
         return RowSource(
             self.platform, self.model, self.file, self.folder, self.cluster, report, sample
@@ -303,7 +303,7 @@ class Run:
         )
 
     def _build_inputs(self, gallery: Gallery) -> RunInputs:
-        rows, champion, seen_rows = self._rows, None, None
+        rows, champion, seen_rows = self._create_row_source, None, None
         max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
         champion_metrics: dict[str, float | None] = {}
@@ -330,7 +330,7 @@ class Run:
             plans=plans,
             champion=champion,
             parents=() if number is None else (number,),
-            caching=self._caching(),
+            caching=self._open_step_cache(),
             join=rows.champion_join(frames.values()),
             champion_learned=seen_rows,
             most_lost=max_loss,
@@ -354,7 +354,7 @@ class Run:
         )
         return replace(inputs, label=definition, label_change=change)
 
-    def _caching(self) -> Caching | None:
+    def _open_step_cache(self) -> Caching | None:
         """Returns the step cache, or None if it is disabled or the model is imported."""
         max_bytes = self.platform.settings.training.cache_bytes
         if self.request.file is not None or not max_bytes:

@@ -17,14 +17,14 @@ from typing import Any
 from tondo.app.errors import Cancelled
 from tondo.features.system.files import atomic_write, unique_temporary
 
-_LOCK, _END = "lock", "end"
+_LOCK_FILE, _OUTCOME_FILE = "lock", "end"
 _POLL_SECONDS = 0.25
 
 
 @contextmanager
 def hold_run_lock(folder: Path) -> Iterator[None]:
     """Marks the run as active until the block or the process exits."""
-    with (folder / _LOCK).open("w") as file:
+    with (folder / _LOCK_FILE).open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
@@ -32,7 +32,7 @@ def hold_run_lock(folder: Path) -> Iterator[None]:
 def is_run_active(folder: Path) -> bool:
     """Whether the run's process is alive."""
     try:
-        with (folder / _LOCK).open() as file:
+        with (folder / _LOCK_FILE).open() as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
@@ -43,7 +43,7 @@ def is_run_active(folder: Path) -> bool:
 
 def has_exited(folder: Path) -> bool:
     """Returns whether the run's process started and has since exited."""
-    return (folder / _LOCK).exists() and not is_run_active(folder)
+    return (folder / _LOCK_FILE).exists() and not is_run_active(folder)
 
 
 def last_activity(folder: Path) -> int:
@@ -54,13 +54,13 @@ def last_activity(folder: Path) -> int:
         return 0
 
 
-def settle(folder: Path, cancelled_by: str = "") -> str:
+def claim_outcome(folder: Path, cancelled_by: str = "") -> str:
     """Atomically resolves the race between committing and canceling a run.
 
     The first caller wins. Returns the user who canceled the run, or "" if the run was committed.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    path = folder / _END
+    path = folder / _OUTCOME_FILE
     with atomic_write(path, unique_temporary(path), overwrite=False) as temporary:
         temporary.write_text(cancelled_by)
     return path.read_text()
@@ -68,13 +68,13 @@ def settle(folder: Path, cancelled_by: str = "") -> str:
 
 def reopen(folder: Path) -> None:
     """Allows an interrupted or canceled run to resume. The run must not be active."""
-    (folder / _END).unlink(missing_ok=True)
+    (folder / _OUTCOME_FILE).unlink(missing_ok=True)
 
 
 def cancelled_by(folder: Path) -> str:
     """Returns the user who canceled the run, or "" if it was not canceled."""
     try:
-        return (folder / _END).read_text()
+        return (folder / _OUTCOME_FILE).read_text()
     except FileNotFoundError:
         return ""
 
@@ -86,7 +86,7 @@ def commit(folder: Path) -> None:
     """
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
-    if user := settle(folder):
+    if user := claim_outcome(folder):
         raise _cancellation_error(folder, user)
 
 
@@ -122,7 +122,7 @@ def cancellable(folder: Path) -> Iterator[None]:
             signal.signal(signum, handler)
 
 
-def interruption(folder: Path, error: BaseException) -> BaseException | None:
+def as_interruption(folder: Path, error: BaseException) -> BaseException | None:
     """Returns Cancelled or KeyboardInterrupt if an interruption caused the error, or else None."""
     if user := cancelled_by(folder):
         return _cancellation_error(folder, user)

@@ -110,7 +110,7 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
 def version_with_inputs(platform: Platform, digest: str) -> int | None:
     """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
-        details = [run.status.detail for run in catalog.in_phase("Run", SUCCEEDED)]
+        details = [run.status.detail for run in catalog.list_by_phase("Run", SUCCEEDED)]
     return next((each["version"] for each in details if each.get("inputs") == digest), None)
 
 

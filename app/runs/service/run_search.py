@@ -37,13 +37,13 @@ def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedR
     """
     selected = list(runs)
     for text in conditions:
-        name, op, value = read_condition(text)
+        name, op, value = parse_condition(text)
         _check_name(runs, name)
         selected = [run for run in selected if _matches(name, value_of(run, name), op, value)]
     return selected
 
 
-def read_condition(text: str) -> tuple[str, str, str]:
+def parse_condition(text: str) -> tuple[str, str, str]:
     """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
     parts = _CONDITION.fullmatch(text)
     if parts is None:

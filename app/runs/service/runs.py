@@ -10,7 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.run_status import (
@@ -31,13 +31,18 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
-from tondo.app.installation.run_lookup import stored_run
+from tondo.app.installation.run_lookup import find_stored_run
 from tondo.app.installation.settings import Settings
 from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
 from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
-from tondo.app.runs.service.run_folder import cancelled_by, is_run_active, last_activity, settle
+from tondo.app.runs.service.run_folder import (
+    cancelled_by,
+    claim_outcome,
+    is_run_active,
+    last_activity,
+)
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.training.gallery import Gallery, ModelVersion
@@ -113,7 +118,7 @@ def training_result(folder: Path) -> TrainingResult:
 
 def find_run(platform: Platform, text: str) -> StoredResource:
     """Looks up a run by ID, ID suffix or model version. Raises NotFound."""
-    return current_state(platform, stored_run(platform, text))
+    return current_state(platform, find_stored_run(platform, text))
 
 
 def current_state(platform: Platform, run: StoredResource) -> StoredResource:
@@ -146,7 +151,7 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     Returns its final state. A run that was already registering its version still succeeds.
     """
     folder, cluster = platform.home.training / name, platform.cluster()
-    actor = settle(folder, whoami())
+    actor = claim_outcome(folder, whoami())
     deadline = time.monotonic() + _CANCEL_TIMEOUT_S
     while is_run_active(folder) and time.monotonic() < deadline:
         time.sleep(_POLL_S)
@@ -168,7 +173,12 @@ def record_run(
     commands: Control, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> None:
     """Saves a run and its status to the catalog."""
-    args = {"name": name, "spec": dict(spec), "status": status_data(status), "project": project}
+    args = {
+        "name": name,
+        "spec": dict(spec),
+        "status": serialize_status(status),
+        "project": project,
+    }
     commands.ask("record_run", args)
 
 

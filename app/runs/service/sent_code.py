@@ -8,7 +8,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import Settings
-from tondo.app.operations.permissions import ANY_PROJECT, forbidden, require_role
+from tondo.app.operations.permissions import ANY_PROJECT, missing_role_error, require_role
 from tondo.app.projects.service.sending import unpack
 from tondo.serving.errors import Forbidden
 
@@ -49,10 +49,10 @@ def authorize_code_upload(
         hint = "Ask an operator to apply the project on the server or change training.sent_code."
         raise Forbidden(what, f"{hint} {alternative}".strip())
     role = Role.DEVELOPER if setting == "developers" else Role.OWNER
-    if who.may_somewhere(role) if project is None else who.may(role, project):
+    if who.has_role_in_any_project(role) if project is None else who.may(role, project):
         return
-    if project is None and not who.may_somewhere(Role.DEVELOPER):
-        raise forbidden(who, role, ANY_PROJECT)
+    if project is None and not who.has_role_in_any_project(Role.DEVELOPER):
+        raise missing_role_error(who, role, ANY_PROJECT)
     if project is not None and not who.may(Role.DEVELOPER, project):
         require_role(who, role, project)
     scope = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"

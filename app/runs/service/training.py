@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.access.roles import Identity, caller
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.run_status import FAILED, PENDING, failure_detail, run_status
 from tondo.app.control.client import control
 from tondo.app.errors import (
@@ -58,7 +58,7 @@ from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 
 _MAX_LOCAL_ROWS = 1_000_000
-_TRIALS, _RESULT = "search/trials.jsonl", "result.json"
+_TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
 _JOB_MODULE = "tondo.app.runs.commands.training_job"
 """The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
@@ -73,7 +73,7 @@ def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -
         start(platform, resolve_project(platform, request))
         return follow(platform, request.run_id, advance)
     except KeyboardInterrupt:
-        run_folder.settle(platform.home.training / request.run_id, whoami())
+        run_folder.claim_outcome(platform.home.training / request.run_id, whoami())
         raise
 
 
@@ -125,7 +125,7 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
     run = {"name": request.run_id, "spec": request.spec(job_of(request.run_id))}
     # The job is submitted, so an error would wrongly tell the caller that nothing was started.
     with suppress(Unavailable), control(platform, f"tondo train {request.family}") as commands:
-        commands.ask("accept_run", {**run, "status": status_data(status)})
+        commands.ask("accept_run", {**run, "status": serialize_status(status)})
 
 
 def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:
@@ -158,7 +158,7 @@ def local_training_reason(platform: Platform, request: RunRequest) -> str:
 def start_or_run_locally(platform: Platform, request: RunRequest) -> None:
     """Starts a run in the background, or trains in this process if the platform is down."""
     if platform.cluster() is None:
-        run_here(platform, request, lambda step, done, total: None)
+        run_in_process(platform, request, lambda step, done, total: None)
     else:
         start(platform, resolve_project(platform, request))
 
@@ -167,7 +167,7 @@ def start_once(platform: Platform, request: RunRequest) -> None:
     """Submits a run as a Ray job, unless that job is already active."""
     cluster, job = platform.cluster(), job_of(request.run_id)
     if cluster is not None:
-        if job in ray_jobs.open_jobs(cluster):
+        if job in ray_jobs.unfinished_jobs(cluster):
             return
         ray_jobs.delete_job(cluster, job)  # Ray rejects the name of a finished job
     start(platform, resolve_project(platform, request))
@@ -193,7 +193,9 @@ def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> Traini
     return training_result(folder)
 
 
-def run_here(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
+def run_in_process(
+    platform: Platform, request: RunRequest, advance: ProgressCallback
+) -> TrainingResult:
     """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
     try:
         file = model_file(platform, request.family, request.project)
@@ -241,9 +243,9 @@ def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
             "an interrupted search must be resumed with its original options",
             "Remove all options except --resume.",
         )
-    trial_logs = platform.home.training.glob(f"{request.family}-*/{_TRIALS}")
+    trial_logs = platform.home.training.glob(f"{request.family}-*/{_TRIALS_FILE}")
     folder = max((path.parents[1] for path in trial_logs), default=None)  # names contain the time
-    if folder is None or (folder / _RESULT).exists():
+    if folder is None or (folder / _RESULT_FILE).exists():
         raise NotFound(
             f"no interrupted search found for {request.family}",
             "Remove --resume to start a new search.",

@@ -199,7 +199,7 @@ def _active_runs(
     """
     yield from held_slots(platform.home)
     is_down = platform.cluster() is None
-    for run in catalog.in_phase("Run", *ACTIVE_PHASES):
+    for run in catalog.list_by_phase("Run", *ACTIVE_PHASES):
         # While the platform is down, nothing records the end of a run that was killed.
         folder = platform.home.training / run.resource.name  # created when its job is submitted
         has_lost_job = is_down and run.status.phase == PENDING and folder.exists()

@@ -26,7 +26,7 @@ from tondo.training.tuning.space import boundary_settings, read_space
 if TYPE_CHECKING:
     from ray.tune import PlacementGroupFactory
 
-_HOUR_S = 3600
+_SECONDS_PER_HOUR = 3600
 _MIN_DISTRIBUTED_S = 60.0
 """The minimum search duration that justifies the startup time of cluster workers."""
 _PARAMETER_ALIASES = (
@@ -78,11 +78,13 @@ def tune_model(
         return Workers(_placement_group(options), own_disks=bool(nodes_without_home(home)))
 
     with _local_ray() if search.method == "pbt" and cluster is None else nullcontext():
-        from tondo.training.tuning.choosing import choose
+        from tondo.training.tuning.choosing import select_hyperparameters
         from tondo.training.tuning.on_ray import Ports, Workers
 
         search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, workers)
-        return choose(model, inputs, _build_search_plan(search, model, settings), search_ports)
+        return select_hyperparameters(
+            model, inputs, _build_search_plan(search, model, settings), search_ports
+        )
 
 
 @contextmanager
@@ -147,4 +149,4 @@ def _cost_to_seconds(cost: float | None, resources: Resources, settings: Setting
             "cannot enforce a cost limit: no hourly price is set",
             "Set training.cpu_hour_price and gpu_hour_price, or limit the time: --max-time 2h.",
         )
-    return cost / hourly * _HOUR_S
+    return cost / hourly * _SECONDS_PER_HOUR

@@ -14,8 +14,8 @@ from tondo.app.runs.service.run_folder import is_interrupt
 from tondo.features.system.extras import install_hint
 from tondo.training.errors import TrainingError
 
-_FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')
-_COLORS = re.compile(r"\x1b\[[\d;]*m")
+_FRAME_PATTERN = re.compile(r'File "([^"\n]+)", line (\d+)')
+_ANSI_COLOR_PATTERN = re.compile(r"\x1b\[[\d;]*m")
 _LOCATION_PREFIX = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
 _PACKAGED_PATH = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
 """Matches paths in the temporary project copy that custom model code runs from."""
@@ -70,8 +70,8 @@ def _with_location(error: BaseException, project: Path) -> TondoError | None:
 
 def _summarize_error(error: BaseException) -> str:
     """Returns an error's type and message, stripping any embedded remote traceback."""
-    text = _COLORS.sub("", str(error)).strip()
-    frames = list(_FRAME.finditer(text))
+    text = _ANSI_COLOR_PATTERN.sub("", str(error)).strip()
+    frames = list(_FRAME_PATTERN.finditer(text))
     if not frames:
         return f"{type(error).__name__}: {text}" if text else type(error).__name__
     rest = text[frames[-1].end() :].splitlines()[1:]
@@ -83,7 +83,7 @@ def _location(error: BaseException | None, project: Path) -> str:
     location = ""
     while error is not None:
         frames = [(f.filename, str(f.lineno)) for f in traceback.extract_tb(error.__traceback__)]
-        frames += _FRAME.findall(str(error))  # Ray's workers send their tracebacks as text
+        frames += _FRAME_PATTERN.findall(str(error))  # Ray's workers send their tracebacks as text
         locations = [
             f"{name}:{line}"
             for file, line in frames

@@ -42,7 +42,7 @@ def _is_up(proxy: Report, time: int) -> bool:
     return time < proxy.up[bisect_right(proxy.up, time, key=itemgetter(0)) - 1][1]
 
 
-def estimates(
+def estimate_lost_requests(
     periods: Iterable[Downtime], rates: Mapping[str, float], boundaries: Sequence[int]
 ) -> Iterator[tuple[int, str, int]]:
     """Estimates lost requests from per-µs request rates, yielding (timestamp, model, count).

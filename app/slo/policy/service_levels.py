@@ -8,7 +8,7 @@ from tondo.features.durations import DAY, HOUR
 
 WINDOW = 30 * DAY
 """The rolling window for error budgets."""
-RECENT = HOUR
+RECENT_WINDOW = HOUR
 """The window over which the burn rate is measured."""
 FROZEN_TIERS = (1, 2)
 """The tiers in which rollouts are frozen while the error budget is exhausted."""
@@ -17,7 +17,7 @@ _MIN_FAILURES = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class SloCounts:
     """Request counts by outcome. ``answered`` includes the ``late`` responses."""
 
     answered: int = 0
@@ -34,9 +34,9 @@ class Counts:
         """Whether more than 1% of responses were late, which violates the p99 SLO."""
         return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
-    def since(self, before: Counts) -> Counts:
+    def since(self, before: SloCounts) -> SloCounts:
         """Returns the increase in counts since the ``before`` snapshot."""
-        return Counts(
+        return SloCounts(
             self.answered - before.answered, self.failed - before.failed, self.late - before.late
         )
 
@@ -49,7 +49,7 @@ class Period:
     ``unobserved`` is the time at the end of the window for which no monitoring data exists.
     """
 
-    counts: Counts
+    counts: SloCounts
     length: int
     estimated: int = 0
     downtime: float = 0.0
@@ -83,7 +83,7 @@ def percent(fraction: float) -> str:
     return f"{fraction if fraction >= 1 else min(fraction, 0.99999):.3%}"
 
 
-def budget_usage(counts: Counts, availability: float) -> float | None:
+def budget_usage(counts: SloCounts, availability: float) -> float | None:
     """Returns the fraction of the error budget used, which can exceed 1.
 
     Returns None if there are too few requests for a meaningful result.
@@ -94,6 +94,6 @@ def budget_usage(counts: Counts, availability: float) -> float | None:
     return counts.failed / (budget or 1)
 
 
-def is_budget_exhausted(counts: Counts, availability: float) -> bool:
+def is_budget_exhausted(counts: SloCounts, availability: float) -> bool:
     """Returns whether the error budget is exhausted. ``counts`` must cover the SLO window."""
     return (budget_usage(counts, availability) or 0) >= 1

@@ -24,7 +24,7 @@ _REPORT_TTL = 10 * MINUTE
 _LAST_REPORT_TIMEOUT_S = 15.0
 
 
-def counts_at_proxy() -> bool:
+def uses_proxy_counts() -> bool:
     """Returns whether the current cluster counts requests in HAProxy."""
     return haproxy_binary() is not None and observes_haproxy(os.environ)
 

@@ -14,8 +14,8 @@ from typing import Any
 import orjson
 
 from tondo.app.installation.small_database import transaction
-from tondo.app.slo.policy.downtime import Downtime, estimates, find_downtime
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts
+from tondo.app.slo.policy.downtime import Downtime, estimate_lost_requests, find_downtime
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, SloCounts
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
@@ -47,7 +47,7 @@ CREATE TABLE IF NOT EXISTS estimates (
 CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
 """``readings`` stores the last minute's count increments. Only proxy readings set ``uptime``."""
-_REFRESH_INTERVALS = {RECENT: SPAN, WINDOW: HOUR}
+_REFRESH_INTERVALS = {RECENT_WINDOW: SPAN, WINDOW: HOUR}
 """The windows that have running totals, and how often each total is recomputed."""
 _UPSERT_CLAUSE = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
     failed = failed + excluded.failed, late = late + excluded.late"""
@@ -61,8 +61,8 @@ class Coverage:
     """The extent of request monitoring and the downtime within the SLO window.
 
     ``until`` is the time of the last observation (UTC µs). ``estimates`` contains the failures
-    inferred from downtime, keyed by window (``RECENT`` or ``WINDOW``) and then by model. ``rates``
-    is each model's request rate (per µs) just before ``until``.
+    inferred from downtime, keyed by window (``RECENT_WINDOW`` or ``WINDOW``) and then by model.
+    ``rates`` is each model's request rate (per µs) just before ``until``.
     """
 
     until: int | None = None
@@ -139,41 +139,43 @@ class SloLedger:
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
         db.execute("DELETE FROM spans WHERE at < ?", (now - _RETENTION,))
 
-    def since(self, at: int) -> dict[str, Counts]:
+    def since(self, at: int) -> dict[str, SloCounts]:
         """Returns each model's request counts since ``at`` (UTC µs)."""
         query = """SELECT model, SUM(answered), SUM(failed), SUM(late) FROM spans
             WHERE at >= ? GROUP BY model"""
         rows = self._read(query, at // SPAN * SPAN)
-        return {model: Counts(*counts) for model, *counts in rows}
+        return {model: SloCounts(*counts) for model, *counts in rows}
 
-    def recent_counts(self, length: int, now: int) -> dict[str, Counts]:
+    def recent_counts(self, length: int, now: int) -> dict[str, SloCounts]:
         """Returns each model's request counts for the last ``length`` µs.
 
-        ``length`` must be ``RECENT`` or ``WINDOW``. The counts come from running totals, which may
-        include up to one extra refresh interval.
+        ``length`` must be ``RECENT_WINDOW`` or ``WINDOW``. The counts come from running totals,
+        which may include up to one extra refresh interval.
         """
         if not self._path.exists():
             return {}
         with transaction(self._path, _SCHEMA) as db:
             if now - _totals_updated_at(db, length) < 2 * _REFRESH_INTERVALS[length]:
                 query = "SELECT model, answered, failed, late FROM sums WHERE length = ?"
-                return {model: Counts(*counts) for model, *counts in db.execute(query, (length,))}
+                return {
+                    model: SloCounts(*counts) for model, *counts in db.execute(query, (length,))
+                }
         return self.since(now - length)  # no replica has reported since then
 
-    def of(self, model: str, at: int) -> Counts:
+    def of(self, model: str, at: int) -> SloCounts:
         """Returns one model's request counts since ``at`` (UTC µs)."""
         query = """SELECT TOTAL(answered), TOTAL(failed), TOTAL(late) FROM spans
             WHERE model = ? AND at >= ?"""
         rows = self._read(query, model, at // SPAN * SPAN)
-        return Counts(*map(int, rows[0])) if rows else Counts()
+        return SloCounts(*map(int, rows[0])) if rows else SloCounts()
 
-    def course(self, model: str, at: int) -> list[tuple[int, Counts]]:
+    def course(self, model: str, at: int) -> list[tuple[int, SloCounts]]:
         """Returns a model's request counts since ``at`` (UTC µs), in buckets of ``SPAN`` µs."""
         query = """SELECT at, answered, failed, late FROM spans
             WHERE model = ? AND at >= ? ORDER BY at"""
-        return [(span, Counts(*counts)) for span, *counts in self._read(query, model, at)]
+        return [(span, SloCounts(*counts)) for span, *counts in self._read(query, model, at)]
 
-    def last_minute(self, now: int) -> dict[str, Counts]:
+    def last_minute(self, now: int) -> dict[str, SloCounts]:
         """Returns the last minute's request counts for each model that had failures."""
         if not self._read("SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE):
             return {}
@@ -182,7 +184,9 @@ class SloLedger:
             for model, (successes, failures) in orjson.loads(counts).items():
                 answered[model] += successes
                 failed[model] += failures
-        return {model: Counts(answered[model], count) for model, count in failed.items() if count}
+        return {
+            model: SloCounts(answered[model], count) for model, count in failed.items() if count
+        }
 
     def coverage(self, now: int, *, has_rates: bool = False) -> Coverage:
         """Returns the observed period and its downtime.
@@ -267,11 +271,11 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
         if not db.execute(extend, (end, start, share)).rowcount:
             db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
     # Use coarser buckets for older downtime, or a long outage could produce millions of rows.
-    steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT + SPAN))
+    steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT_WINDOW + SPAN))
     boundaries = {
         cut for step, lookback in steps for cut in range((now - lookback) // step * step, now, step)
     }
-    failures = estimates(periods, _request_rates(db), sorted(boundaries))
+    failures = estimate_lost_requests(periods, _request_rates(db), sorted(boundaries))
     rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
     _add_rows(db, rows, now)
     upsert = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"

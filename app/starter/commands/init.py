@@ -13,11 +13,11 @@ import typer
 
 from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import note, say
-from tondo.app.terminal.shared_options import reads_files
+from tondo.app.terminal.shared_options import with_file_format_options
 from tondo.app.times import read_duration
 
 
-@reads_files
+@with_file_format_options
 def init(
     folder: Annotated[Path, typer.Argument(metavar="NAME", help="The folder to create.")],
     # The shell expands --data *.csv. The option takes the first file, and the rest end up here.

@@ -26,7 +26,9 @@ _TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _GIT_ENTRIES = (".git", ".gitignore")
 """A folder that contains only these entries counts as empty."""
-_HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21, 14, 7))
+_HISTORY, _VALIDATION_OFFSET, _TEST_OFFSET, _LABEL_DELAY = (
+    timedelta(days=days) for days in (60, 21, 14, 7)
+)
 """Days before today at which the data, validation and test begin, and labels end."""
 
 _ORDERS, _CUSTOMERS = 6_000, 300
@@ -67,7 +69,7 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
     )
 
 
-def deliveries(folder: Path, start: datetime, now: datetime) -> None:
+def write_deliveries(folder: Path, start: datetime, now: datetime) -> None:
     """Writes synthetic deliveries whose durations depend on the courier and the distance."""
     random = np.random.default_rng(7)
     couriers = random.integers(0, _COURIERS, _DELIVERIES)
@@ -122,7 +124,7 @@ class Starter:
 
 STARTERS: Mapping[str, Starter] = {
     "classification": Starter("classification", "xgboost", write_orders_and_returns),
-    "regression": Starter("regression", "xgboost", deliveries),
+    "regression": Starter("regression", "xgboost", write_deliveries),
     "network": Starter("classification", "torch", write_orders_and_returns),
 }
 
@@ -143,9 +145,9 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
         "project": name,
         "framework": starter.framework,
         "start": (today - _HISTORY).isoformat(),
-        "validate": (today - _VALIDATE).isoformat(),
-        "test": (today - _TEST).isoformat(),
-        "end": (today - _UNKNOWN).isoformat(),
+        "validate": (today - _VALIDATION_OFFSET).isoformat(),
+        "test": (today - _TEST_OFFSET).isoformat(),
+        "end": (today - _LABEL_DELAY).isoformat(),
     }
     shutil.copytree(
         _TEMPLATES / starter.folder,

@@ -94,12 +94,12 @@ class EventIntake:
 
     def append(self, source: str, partition: int, rows: Rows) -> int:
         """Appends already validated rows, and returns the partition's new end offset."""
-        with self._open_appenders(self._source(source)) as appenders:
+        with self._open_appenders(self._load_source(source)) as appenders:
             return appenders[partition].append(rows) + len(rows)
 
     def settled(self, source: str) -> int:
         """Returns the watermark (UTC µs) before which the event log is complete and durable."""
-        definition, now = self._source(source), self.platform.clock.now()
+        definition, now = self._load_source(source), self.platform.clock.now()
         with self._open_appenders(definition) as appenders:
             for appender in appenders:
                 appender.append([])  # waits for pending appends, which have earlier timestamps
@@ -116,7 +116,7 @@ class EventIntake:
             entry.log.close()
         self._quotas.close_idle()
 
-    def _source(self, name: str) -> Source:
+    def _load_source(self, name: str) -> Source:
         """Returns a source's current definition, including its schema."""
         with self.platform.catalog() as catalog:
             stored = catalog.get("Source", name)

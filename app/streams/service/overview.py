@@ -15,7 +15,7 @@ from tondo.app.streams.results import (
 )
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.ingest import FILE, REASON, dead_letter_name
+from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN, dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
 
 _HEALTH_TIMEOUT_S = 2.0
@@ -80,13 +80,17 @@ def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
     last = _latest_snapshot(lake, table)
     if last is None or last.rows > _MAX_DEAD_LETTERS:
         return []
-    by_reason = lake.scan(table, columns=[REASON, FILE]).group_by(REASON)
-    counts = by_reason.aggregate([([], "count_all"), (FILE, "max")])
-    rows = counts.sort_by([("count_all", "descending"), (REASON, "ascending")]).slice(
+    by_reason = lake.scan(table, columns=[REASON_COLUMN, FILE_COLUMN]).group_by(REASON_COLUMN)
+    counts = by_reason.aggregate([([], "count_all"), (FILE_COLUMN, "max")])
+    rows = counts.sort_by([("count_all", "descending"), (REASON_COLUMN, "ascending")]).slice(
         0, _MAX_REASONS
     )
     return [
-        {"reason": row[REASON], "events": row["count_all"], "from": row[f"{FILE}_max"]}
+        {
+            "reason": row[REASON_COLUMN],
+            "events": row["count_all"],
+            "from": row[f"{FILE_COLUMN}_max"],
+        }
         for row in rows.to_pylist()
     ]
 

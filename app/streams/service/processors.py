@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.definitions import library_of
-from tondo.app.catalog.documents import resource_from
+from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.documents import deserialize_resource
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
@@ -140,9 +140,11 @@ def definitions(platform: Platform) -> ActiveDefinitions:
     if cluster is None or single_node_settings(platform.settings):
         return platform.active_definitions()
     data = ActorControl(cluster).ask("definitions", {})
-    resources, replaced = (map(resource_from, data[part]) for part in ("resources", "replaced"))
+    resources, replaced = (
+        map(deserialize_resource, data[part]) for part in ("resources", "replaced")
+    )
     return ActiveDefinitions(
-        platform.with_table_schemas(library_of(resources, replaced)), data["readers"]
+        platform.with_table_schemas(build_library(resources, replaced)), data["readers"]
     )
 
 
@@ -178,7 +180,7 @@ def start_worker(
     )
 
 
-def running_actor(ray: Any, name: str) -> Any:
+def get_running_actor(ray: Any, name: str) -> Any:
     """Returns a platform actor by name. Raises Unavailable if it is not running."""
     try:
         return ray.get_actor(name, namespace=NAMESPACE)

@@ -10,7 +10,7 @@ from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.results import ReplayedTopic, ResumedTopic
-from tondo.app.streams.service.processors import running_actor
+from tondo.app.streams.service.processors import get_running_actor
 from tondo.features.definitions.sources import Source
 
 
@@ -51,7 +51,7 @@ def _call_workers(
     if cluster is None or not cluster.alive():
         raise Unavailable("the platform is not running", "Start it: tondo up")
     ray = connect(cluster)
-    workers = [running_actor(ray, actor) for actor in stream_actors(source)]
+    workers = [get_running_actor(ray, actor) for actor in stream_actors(source)]
     try:
         return list(ray.get([getattr(w, method).remote(*arguments, **options) for w in workers]))
     except ray.exceptions.RayTaskError as error:

@@ -23,13 +23,13 @@ def _full_response() -> bytes:
     return head % len(body) + body
 
 
-def _event(delta: dict[str, str], finish: str | None = None) -> bytes:
+def _encode_event(delta: dict[str, str], finish: str | None = None) -> bytes:
     choice = {"index": 0, "delta": delta, "finish_reason": finish}
     head = {**_HEAD, "object": "chat.completion.chunk"}
-    return _chunk(b"data: " + orjson.dumps({**head, "choices": [choice]}) + b"\n\n")
+    return _encode_chunk(b"data: " + orjson.dumps({**head, "choices": [choice]}) + b"\n\n")
 
 
-def _chunk(data: bytes) -> bytes:
+def _encode_chunk(data: bytes) -> bytes:
     return b"%x\r\n%s\r\n" % (len(data), data)
 
 
@@ -37,9 +37,9 @@ _FULL_RESPONSE = _full_response()
 _STREAM_HEAD = (
     b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 )
-_FIRST_CHUNK = _event({"role": "assistant", "content": ""})
-_WORD = _event({"content": " word"})
-_LAST_CHUNK = _event({}, "stop") + _chunk(b"data: [DONE]\n\n") + _chunk(b"")
+_FIRST_CHUNK = _encode_event({"role": "assistant", "content": ""})
+_WORD = _encode_event({"content": " word"})
+_LAST_CHUNK = _encode_event({}, "stop") + _encode_chunk(b"data: [DONE]\n\n") + _encode_chunk(b"")
 
 
 class ModelConnection(asyncio.Protocol):

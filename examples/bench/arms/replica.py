@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 import uvicorn
 
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.serving.monitoring.metrics import NO_LABELS
 from tondo.serving.replica import tune_interpreter
@@ -34,7 +34,7 @@ class NoExporter:
 def main(port: int) -> None:
     """Serves until the process exits."""
     enable_write_coalescing()
-    replica = make_replica(open_platform(), NoExporter())
+    replica = create_replica(open_platform(), NoExporter())
     replica.start()
     tune_interpreter()
     FastLane.open(replica.http)

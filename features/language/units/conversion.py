@@ -33,9 +33,9 @@ from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
 
-_ORDERINGS = frozenset({"lt", "le", "gt", "ge"})
-_COMPARISONS = _ORDERINGS | {"eq", "ne", "is_in"}
-_SAME_UNIT = frozenset({"add", "sub", "mod", "clip", "fill_null"})
+_ORDERING_OPS = frozenset({"lt", "le", "gt", "ge"})
+_COMPARISONS = _ORDERING_OPS | {"eq", "ne", "is_in"}
+_SAME_UNIT_OPS = frozenset({"add", "sub", "mod", "clip", "fill_null"})
 _UNIT_PRESERVING_OPS = frozenset({"abs", "neg", "floor", "ceil", "cast"})
 _UNIT_PRESERVING_AGGREGATIONS = frozenset(
     {"sum", "mean", "min", "max", "first", "last", "stddev", "top_k", "approx_quantiles"}
@@ -129,17 +129,17 @@ class Units:
             self._current.check_logarithm(terms[0])
         if call.op == "dot":
             return terms, _quantity_of_dot(*terms)
-        if call.op in _SAME_UNIT | _COMPARISONS | {"if"} and not _is_rounding(call):
+        if call.op in _SAME_UNIT_OPS | _COMPARISONS | {"if"} and not _is_rounding(call):
             self._current.check_plain_numbers(terms)
         if call.op == "if":
             branches, quantity = unify_units(terms[1:], self._current)
             return [terms[0], *branches], quantity
-        if call.op in _SAME_UNIT:
+        if call.op in _SAME_UNIT_OPS:
             return unify_units(terms, self._current)
         if call.op not in _COMPARISONS:
             return terms, _quantity_of_result(call, terms[0].quantity)
         terms, quantity = unify_units(terms, self._current)
-        if call.op in _ORDERINGS and quantity == SECONDS:
+        if call.op in _ORDERING_OPS and quantity == SECONDS:
             for term in terms:
                 check_threshold(term.expr)
         return terms, COUNT

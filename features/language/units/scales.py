@@ -19,9 +19,21 @@ from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quan
 from tondo.features.language.units.terms import constant_value
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
-_SHARED_UNIT = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
+_SHARED_UNIT_OPS = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
 _PRODUCTS = ("mul", "div", "floordiv")
-_SAME_UNIT = ("abs", "neg", "floor", "ceil", "first", "last", "min", "max", "mean", "sum", "stddev")
+_UNIT_PRESERVING_OPS = (
+    "abs",
+    "neg",
+    "floor",
+    "ceil",
+    "first",
+    "last",
+    "min",
+    "max",
+    "mean",
+    "sum",
+    "stddev",
+)
 _MAX_PLAUSIBLE_S = 3_660 * 86_400
 _UNKNOWN_UNIT_HINTS = {
     Scale(1): "* 1_000_000 after the value if it is in seconds",
@@ -47,7 +59,7 @@ class ScaleCheck:
         if isinstance(feature, Expr):
             return self._visit(feature)
         scales = [self._visit(expr) for expr in feature.expressions()]
-        return scales[0] if feature.kind in _SAME_UNIT else None
+        return scales[0] if feature.kind in _UNIT_PRESERVING_OPS else None
 
     def check_name(self, name: str, scale: Scale | None) -> None:
         """Warns if a feature's name, such as days_since, does not match its actual unit."""
@@ -72,11 +84,11 @@ class ScaleCheck:
             return scale
         if expr.op == "cast":
             return self._visit_cast(scales[0], str(expr.params[0]))
-        if expr.op in _SHARED_UNIT:
+        if expr.op in _SHARED_UNIT_OPS:
             start = 1 if expr.op == "if" else 0
             scale = self._combine(expr.op, expr.args[start:], scales[start:])
             return None if expr.op in _COMPARISONS else scale
-        return scales[0] if expr.op in _SAME_UNIT else None
+        return scales[0] if expr.op in _UNIT_PRESERVING_OPS else None
 
     def _visit_leaf(self, expr: Expr) -> Scale | None:
         if isinstance(expr, DurationLit):
@@ -203,7 +215,12 @@ class ScaleCheck:
 
     def _name_without_unit(self, expr: Expr) -> str | None:
         """Returns the operand's column or feature name if its unit is unknown, or None."""
-        while isinstance(expr, Call) and expr.op in (*_SAME_UNIT, "cast", "clip", "fill_null"):
+        while isinstance(expr, Call) and expr.op in (
+            *_UNIT_PRESERVING_OPS,
+            "cast",
+            "clip",
+            "fill_null",
+        ):
             expr = expr.args[0]
         if isinstance(expr, Call) and expr.op in ("mul", "div"):
             value, factor = sorted(expr.args, key=lambda arg: constant_value(arg) is not None)

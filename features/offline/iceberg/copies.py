@@ -14,9 +14,9 @@ from pyiceberg.manifest import read_manifest_list
 from pyiceberg.table.snapshots import Snapshot
 
 from tondo.features.offline.iceberg.avro_paths import MANIFEST_PATH, edit_avro
-from tondo.features.offline.iceberg.files import files_below, remove
+from tondo.features.offline.iceberg.files import list_files_recursively, remove
 
-FOLDER = "_published"
+PUBLISHED_FOLDER = "_published"
 
 
 class ManifestCopies:
@@ -24,7 +24,7 @@ class ManifestCopies:
 
     def __init__(self, io: FileIO, location: str) -> None:
         lake, namespace, table = location.rsplit("/", 2)
-        self.location = f"{lake}/{FOLDER}/{namespace}/{table}"
+        self.location = f"{lake}/{PUBLISHED_FOLDER}/{namespace}/{table}"
         self._io = io
 
     def snapshot(self, original: Snapshot) -> Snapshot:
@@ -64,7 +64,11 @@ class ManifestCopies:
 
     def files(self) -> set[str]:
         """Lists the locations of all copied manifests."""
-        return {location for location in files_below(self.location) if location.endswith(".avro")}
+        return {
+            location
+            for location in list_files_recursively(self.location)
+            if location.endswith(".avro")
+        }
 
     def remove(self, files: Iterable[str], needed: Iterable[str]) -> None:
         """Deletes manifest copies whose original is not in ``needed``, including orphans.

@@ -33,8 +33,8 @@ from pyiceberg.table.snapshots import Snapshot, Summary
 from tondo.features.offline.iceberg.copies import ManifestCopies
 from tondo.features.offline.iceberg.files import (
     ReferencedFiles,
-    files_below,
     files_written_by,
+    list_files_recursively,
     remove,
 )
 from tondo.features.offline.iceberg.heads import MetadataStore
@@ -208,7 +208,7 @@ def _remove_orphan_files(table: Table) -> list[int]:
     copies.remove(copied, referenced_files)
     orphans = {
         location: file.size
-        for location, file in files_below(table.location()).items()
+        for location, file in list_files_recursively(table.location()).items()
         if location not in referenced_files
     }
     remove(orphans)

@@ -37,7 +37,7 @@ class LakeIO(PyArrowFileIO):  # type: ignore[misc]
         return file_system(f"{scheme}://{netloc}/")[0]
 
 
-def files_below(folder: str) -> dict[str, FileInfo]:
+def list_files_recursively(folder: str) -> dict[str, FileInfo]:
     """Lists files recursively, keyed by location. Concurrently deleted files may be missing."""
     files, path = file_system(folder)
     infos = files.get_file_info(FileSelector(path, allow_not_found=True, recursive=True))
@@ -54,7 +54,7 @@ def remove(locations: Iterable[str]) -> None:
 
 def files_written_by(folder: str, write_id: object) -> Iterator[str]:
     """Yields the files under ``folder`` that the given write created."""
-    return (location for location in files_below(folder) if str(write_id) in location)
+    return (location for location in list_files_recursively(folder) if str(write_id) in location)
 
 
 class ReferencedFiles:

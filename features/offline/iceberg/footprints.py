@@ -13,7 +13,7 @@ from dataclasses import replace
 import orjson
 
 from tondo.features.offline.footprint import Footprint
-from tondo.features.offline.iceberg.metadata import parse_past, snapshot_of
+from tondo.features.offline.iceberg.metadata import parse_expired_snapshots, snapshot_of
 from tondo.features.offline.lake import History
 
 _SNAPSHOTS_PREFIX = b'"snapshots":['
@@ -33,7 +33,7 @@ def read_footprint(content: bytes, version: str, previous: Footprint) -> Footpri
         return replace(previous, version=version)
     new = [snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries]
     snapshots = new if previous.last is None else [previous.last, *new]
-    history = History.of("", snapshots, parse_past(data.get("properties", {})))
+    history = History.of("", snapshots, parse_expired_snapshots(data.get("properties", {})))
     text = b"," * bool(length) + orjson.dumps(entries)[1:-1]
     cursor = (length + len(text), zlib.crc32(text, checksum))
     footprint = previous.extended(history, entries[-1].get("summary", {}))

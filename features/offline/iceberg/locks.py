@@ -111,9 +111,9 @@ class FileLocks(TableLocks):
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
         files = {path.name for path in self._folder.iterdir()} & set(names)
-        return set(names) - {name for name in files if not self._removed(name)}
+        return set(names) - {name for name in files if not self._try_remove(name)}
 
-    def _removed(self, name: str) -> bool:
+    def _try_remove(self, name: str) -> bool:
         """Deletes a lock file if it is unlocked. Returns True on success."""
         # NFS gives exclusive locks only on files that are open for writing.
         with (self._folder / name).open("r+") as file, suppress(BlockingIOError):

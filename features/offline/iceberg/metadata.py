@@ -17,11 +17,11 @@ from pyiceberg.table.refs import SnapshotRefType
 from pyiceberg.table.snapshots import Snapshot as IcebergSnapshot
 
 from tondo.features.offline.lake import (
-    AT,
+    COMMIT_KIND_KEY,
+    COMMIT_TIME_KEY,
     DIGEST,
-    KIND,
-    REMOVED,
-    REPEATED,
+    REMOVED_ROWS_KEY,
+    REPEATED_ROWS_KEY,
     ExpiredSnapshots,
     History,
     Snapshot,
@@ -99,7 +99,7 @@ class StoredMetadata:
     @cached_property
     def digests(self) -> frozenset[str]:
         """The digests of all appended data, used to detect duplicate appends."""
-        return past_of(self.metadata).digests | self.lists["snapshots"].digests
+        return expired_snapshots_of(self.metadata).digests | self.lists["snapshots"].digests
 
     @cached_property
     def history(self) -> History:
@@ -123,7 +123,7 @@ def _list_prefix(name: str) -> bytes:
     return f'"{name}":['.encode()
 
 
-PAST = "tondo.past"
+EXPIRED_SNAPSHOTS_KEY = "tondo.past"
 
 
 def summary_of(snapshot: IcebergSnapshot | None) -> dict[str, str]:
@@ -148,7 +148,7 @@ def history_of(metadata: TableMetadata) -> History:
         )
         for snapshot in metadata.snapshots
     ]
-    return History.of("", snapshots, past_of(metadata))
+    return History.of("", snapshots, expired_snapshots_of(metadata))
 
 
 def snapshot_of(
@@ -157,27 +157,27 @@ def snapshot_of(
     """Builds a ``Snapshot`` from the fields of an Iceberg snapshot."""
     return Snapshot(
         id=id,
-        at=int(summary.get(AT, timestamp_ms * 1_000)),
+        at=int(summary.get(COMMIT_TIME_KEY, timestamp_ms * 1_000)),
         rows=int(summary.get("total-records", 0)),
-        kind=summary.get(KIND, "append"),
+        kind=summary.get(COMMIT_KIND_KEY, "append"),
         files=int(summary.get("total-data-files", 0)),
         bytes=int(summary.get("total-files-size", 0)),
         tags=tuple(sorted(tags)),
         digest=summary.get(DIGEST, ""),
-        removed_rows=int(summary.get(REMOVED, 0)),
+        removed_rows=int(summary.get(REMOVED_ROWS_KEY, 0)),
         removed_bytes=int(summary.get("removed-files-size", 0)),
-        repeated_rows=int(summary.get(REPEATED, 0)),
+        repeated_rows=int(summary.get(REPEATED_ROWS_KEY, 0)),
     )
 
 
-def past_of(metadata: TableMetadata) -> ExpiredSnapshots:
+def expired_snapshots_of(metadata: TableMetadata) -> ExpiredSnapshots:
     """Returns the table's record of expired snapshots."""
-    return parse_past(metadata.properties)
+    return parse_expired_snapshots(metadata.properties)
 
 
-def parse_past(properties: Mapping[str, str]) -> ExpiredSnapshots:
+def parse_expired_snapshots(properties: Mapping[str, str]) -> ExpiredSnapshots:
     """Parses the record of expired snapshots from table properties."""
-    text = properties.get(PAST)
+    text = properties.get(EXPIRED_SNAPSHOTS_KEY)
     if text is None:
         return ExpiredSnapshots()
     data = orjson.loads(text)
@@ -185,7 +185,7 @@ def parse_past(properties: Mapping[str, str]) -> ExpiredSnapshots:
     return ExpiredSnapshots(data["begun"], until, frozenset(data["digests"]))
 
 
-def serialize_past(past: ExpiredSnapshots) -> str:
+def serialize_expired_snapshots(past: ExpiredSnapshots) -> str:
     """Serializes the record of expired snapshots as a table property."""
     until = {str(id): end for id, end in past.until.items()}
     data = {"begun": past.begun, "until": until, "digests": sorted(past.digests)}

@@ -39,9 +39,9 @@ from tondo.features.offline.iceberg.catalogs import HINT, open_named_catalog
 from tondo.features.offline.iceberg.copies import ManifestCopies
 from tondo.features.offline.iceberg.files import remove
 from tondo.features.offline.iceberg.heads import MetadataStore
-from tondo.features.offline.iceberg.metadata import PAST, summary_of
+from tondo.features.offline.iceberg.metadata import EXPIRED_SNAPSHOTS_KEY, summary_of
 from tondo.features.offline.iceberg.rewriting import COMPACT
-from tondo.features.offline.lake import KIND
+from tondo.features.offline.lake import COMMIT_KIND_KEY
 
 _PROPERTIES = {
     # Tools that expire snapshots or remove files refuse such a table.
@@ -148,7 +148,7 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
     if published.metadata.table_uuid != new.table_uuid:
         what = f"the catalog already has another table named {name}"
         raise Conflict(what, "Drop or rename that table, or change lake.catalog_prefix.")
-    changes = tuple(updates(published.metadata, new))
+    changes = tuple(metadata_updates(published.metadata, new))
     if changes:
         lists = {snapshot.manifest_list for snapshot in published.snapshots()}
         added = (each.snapshot for each in changes if isinstance(each, AddSnapshotUpdate))
@@ -169,7 +169,9 @@ def _filter_by_id(snapshots: Iterable[Snapshot], ids: Collection[int]) -> list[S
 
 def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMetadata:
     """Builds trimmed metadata for external tools, which parse it on every query."""
-    properties = {name: value for name, value in metadata.properties.items() if name != PAST}
+    properties = {
+        name: value for name, value in metadata.properties.items() if name != EXPIRED_SNAPSHOTS_KEY
+    }
     tagged = {ref.snapshot_id for ref in metadata.refs.values()}
     older = (
         snapshot
@@ -195,7 +197,7 @@ def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMe
 def _mark_compaction(snapshot: Snapshot) -> Snapshot:
     """Marks a compaction as a REPLACE operation, so that incremental readers skip it."""
     summary = summary_of(snapshot)
-    if summary.get(KIND) != COMPACT:
+    if summary.get(COMMIT_KIND_KEY) != COMPACT:
         return snapshot
     return snapshot.model_copy(update={"summary": Summary(Operation.REPLACE, **summary)})
 
@@ -214,7 +216,7 @@ def _register(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) 
         raise
 
 
-def updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
+def metadata_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
     """Yields the schema, snapshot and property updates that turn ``old`` into ``new``."""
     if old.location != new.location:
         yield SetLocationUpdate(location=new.location)

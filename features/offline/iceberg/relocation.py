@@ -25,8 +25,8 @@ from tondo.features.offline.iceberg.avro_paths import (
     Edits,
     edit_avro,
 )
-from tondo.features.offline.iceberg.copies import FOLDER
-from tondo.features.offline.iceberg.files import LakeIO, files_below, remove
+from tondo.features.offline.iceberg.copies import PUBLISHED_FOLDER
+from tondo.features.offline.iceberg.files import LakeIO, list_files_recursively, remove
 from tondo.features.offline.iceberg.locks import TableLocks
 from tondo.features.offline.lake_place import LakeLocation, previous_location, previous_locations_in
 from tondo.features.system.files import atomic_write
@@ -60,7 +60,9 @@ def _metadata_locations(catalog: Engine) -> list[str]:
 
 
 def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
-    remove(files_below(f"{lake_location.tables}/{FOLDER}"))  # they are copied again
+    remove(
+        list_files_recursively(f"{lake_location.tables}/{PUBLISHED_FOLDER}")
+    )  # they are copied again
     moves = {}
     for location in _metadata_locations(catalog):
         old_root = previous_location(lake_location, location)

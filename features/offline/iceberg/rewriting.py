@@ -15,7 +15,14 @@ from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 
-from tondo.features.offline.lake import KIND, REMOVED, ArrowRows, Condition, OnStep, exclude_rows
+from tondo.features.offline.lake import (
+    COMMIT_KIND_KEY,
+    REMOVED_ROWS_KEY,
+    ArrowRows,
+    Condition,
+    OnStep,
+    exclude_rows,
+)
 from tondo.features.offline.upkeep import CompactionResult, ReplaceResult
 
 if TYPE_CHECKING:
@@ -55,7 +62,7 @@ def replace_rows(
     staged = lake.stage(name, rows())
     if not (old or staged.files):
         return ReplaceResult(None, 0)
-    properties = {**summary, KIND: "replace", REMOVED: str(removed)}
+    properties = {**summary, COMMIT_KIND_KEY: "replace", REMOVED_ROWS_KEY: str(removed)}
     snapshot = lake.commit(name, [staged], digest=digest, summary=properties, instead_of=old)
     return ReplaceResult(snapshot, removed)
 
@@ -63,7 +70,7 @@ def replace_rows(
 def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionResult:
     """Merges small files bucket by bucket, and replaces all of them in one commit."""
     files = {file.data.file_path: file for file in lake.files(name)}
-    groups = small_files(file.data for file in files.values())
+    groups = group_small_files(file.data for file in files.values())
     if not groups:
         return CompactionResult()
     report("merge")
@@ -71,11 +78,11 @@ def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionRes
     staged = lake.stage(name, merged)
     report("exchange")
     old = [*itertools.chain.from_iterable(groups)]
-    lake.commit(name, [staged], summary={KIND: COMPACT}, instead_of=old)
+    lake.commit(name, [staged], summary={COMMIT_KIND_KEY: COMPACT}, instead_of=old)
     return CompactionResult(len(old), len(staged.files))
 
 
-def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
+def group_small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
     """Groups each bucket's small files for compaction. Each group becomes one file.
 
     To limit write amplification, a file is merged with smaller files only if their combined size is

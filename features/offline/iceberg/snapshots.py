@@ -13,14 +13,14 @@ from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.refs import SnapshotRef, SnapshotRefType
 
 from tondo.features.offline.iceberg.copies import ManifestCopies
-from tondo.features.offline.iceberg.files import ReferencedFiles, files_below, remove
+from tondo.features.offline.iceberg.files import ReferencedFiles, list_files_recursively, remove
 from tondo.features.offline.iceberg.heads import MetadataStore
 from tondo.features.offline.iceberg.locks import TableLocks
 from tondo.features.offline.iceberg.metadata import (
-    PAST,
+    EXPIRED_SNAPSHOTS_KEY,
+    expired_snapshots_of,
     history_of,
-    past_of,
-    serialize_past,
+    serialize_expired_snapshots,
     summary_of,
 )
 from tondo.features.offline.lake import OnStep, digests_of
@@ -42,7 +42,7 @@ def expire(
     table = store.load(name)
     known_files = ReferencedFiles(table.io)
     # List the files first, so that the list has no file that is written later.
-    files = files_below(table.location())
+    files = list_files_recursively(table.location())
     copies = ManifestCopies(table.io, table.location())
     copied = copies.files()
     before = known_files(store.load(name))
@@ -95,7 +95,7 @@ def _drop_snapshots(
         if id in ids
     }
     refs = {tag: ref for tag, ref in old.refs.items() if tag not in plan.untag} | tags
-    past = past_of(old)
+    past = expired_snapshots_of(old)
     if expired := [entry for entry in old.snapshots if entry.snapshot_id in expired_ids]:
         digests = (digest for entry in expired for digest in digests_of(summary_of(entry)))
         past = past.after(history_of(old).snapshots, expired_ids, digests)
@@ -112,6 +112,9 @@ def _drop_snapshots(
                 entry for entry in old.snapshot_log if entry.snapshot_id not in expired_ids
             ],
             "refs": refs,
-            "properties": {**old.properties, PAST: serialize_past(past)},
+            "properties": {
+                **old.properties,
+                EXPIRED_SNAPSHOTS_KEY: serialize_expired_snapshots(past),
+            },
         }
     )

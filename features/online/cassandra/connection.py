@@ -25,7 +25,7 @@ from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import schema
 from tondo.features.system.files import read_password
 
-EVERYWHERE = "every data centre"
+ALL_DATA_CENTERS = "every data centre"
 """The target for writes that a quorum in every data center must acknowledge."""
 
 COOLDOWN_S = 5.0
@@ -37,7 +37,9 @@ _PROTOCOL = 5  # Cassandra 4.0 and later
 _WRITE_ATTEMPTS = 3
 _RECONNECT_S = 1.0
 _RETRY_DELAY_S = 0.05
-_CHECK_NODES = "Check that the Cassandra nodes are reachable and in the configured data center."
+_CHECK_NODES_HINT = (
+    "Check that the Cassandra nodes are reachable and in the configured data center."
+)
 _SPECULATE_AFTER = 0.25  # fraction of the deadline before a second coordinator is tried
 _ERRORS = (DriverException, ErrorMessage, NoHostAvailable, ConnectionException, ConnectionBusy)
 Row = tuple[Any, ...]
@@ -63,7 +65,9 @@ class DataCenters:
 
     def all_responding(self) -> bool:
         """Whether a write to all data centers at once is likely to succeed."""
-        return len(self.all) > 1 and not any(map(self.failed_recently, (*self.all, EVERYWHERE)))
+        return len(self.all) > 1 and not any(
+            map(self.failed_recently, (*self.all, ALL_DATA_CENTERS))
+        )
 
     def heard(self, name: str, answered: bool) -> None:
         """Records whether a data center responded."""
@@ -156,7 +160,7 @@ class Database:
     def at(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
         """Runs a statement once per parameter tuple in the data center ``name``.
 
-        Pass ``EVERYWHERE`` to write to all data centers.
+        Pass ``ALL_DATA_CENTERS`` to write to all data centers.
         """
         try:
             with translate_errors():
@@ -245,7 +249,7 @@ class Database:
 
     def write_everywhere(self, statement: Statement, values: Sequence[Row]) -> None:
         """Writes rows to every data center. Raises Unavailable if any data center fails."""
-        names = (EVERYWHERE if self.data_centres.all[1:] else self.data_centres.home,)
+        names = (ALL_DATA_CENTERS if self.data_centres.all[1:] else self.data_centres.home,)
         first_success(names * _WRITE_ATTEMPTS, lambda name: self.at(name, statement, values))
 
     @property
@@ -285,7 +289,7 @@ class Database:
         profiles = {
             n: _execution_profile(n, ConsistencyLevel.LOCAL_QUORUM, self._timeout_s) for n in names
         }
-        profiles[EVERYWHERE] = _execution_profile(
+        profiles[ALL_DATA_CENTERS] = _execution_profile(
             names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s
         )
         any_node = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
@@ -294,7 +298,7 @@ class Database:
     def _connect(self, started_at: float) -> Any:
         """Opens a session. Fails fast if another attempt has failed since ``started_at``."""
         if self._failed_at > started_at:
-            raise Unavailable("Cassandra cannot be reached", _CHECK_NODES)
+            raise Unavailable("Cassandra cannot be reached", _CHECK_NODES_HINT)
         options = self._options
         cluster = Cluster(
             list(options.contact_points),
@@ -375,7 +379,7 @@ def translate_errors() -> Iterator[None]:
 
 def _error_hint(error: Exception) -> str:
     if isinstance(error, NoHostAvailable):
-        return _CHECK_NODES
+        return _CHECK_NODES_HINT
     if schema.is_missing_table_error(error):
         return schema.SCHEMA_MISMATCH_HINT
     return "Run `nodetool status` to check that enough replicas in the data center are up."

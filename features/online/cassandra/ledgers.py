@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.cassandra.connection import EVERYWHERE, Database, Row, Statement
+from tondo.features.online.cassandra.connection import ALL_DATA_CENTERS, Database, Row, Statement
 from tondo.features.online.cassandra.ledger import Ledger, pack_ledger, unpack_ledger
 from tondo.features.online.cassandra.turns import EarlyRefresh
 from tondo.features.system.clock import Clock
@@ -118,7 +118,9 @@ class Ledgers:
         The write targets every data center if all of them are healthy.
         """
         is_home = data_center == self._database.data_centres.home
-        target = EVERYWHERE if is_home and self._database.can_write_everywhere() else data_center
+        target = (
+            ALL_DATA_CENTERS if is_home and self._database.can_write_everywhere() else data_center
+        )
         if revision:
             (rows,) = self._database.at(target, _REPLACE, [(revision + 1, raw, view, revision)])
         else:

@@ -72,7 +72,7 @@ class VersionFiles:
         return self.version, tail, getters, cached_positions
 
 
-def find(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
+def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
     version, tail, heads, positions = snapshot
     stored = key if 0 < len(key) < _KEY_BYTES else stored_key(key)

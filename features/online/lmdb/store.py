@@ -32,7 +32,7 @@ from tondo.features.online.lmdb.cells import (
     HeadFile,
     ReadSnapshot,
     VersionFiles,
-    find,
+    find_cells,
     stored_key,
     write_to_head,
 )
@@ -252,7 +252,7 @@ class LmdbStore(OnlineStore):
                     results.append(EntityCells())
                     continue
                 snapshot = snapshots[view] = open_view.at(at).moment()
-            results.append(find(snapshot, key))
+            results.append(find_cells(snapshot, key))
         return results
 
     def _serve(self, state: _CatalogState, view: str) -> _OpenView | None:

@@ -17,7 +17,7 @@ from tondo.features.errors import BadInput, Unavailable
 
 _log = logging.getLogger("tondo.kafka")
 _LOG_INTERVAL_S = 60
-_DURATION = re.compile(r"after \d+ms ")
+_DURATION_PATTERN = re.compile(r"after \d+ms ")
 _DEFAULT_HINT = (
     "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
 )
@@ -143,7 +143,7 @@ class KafkaConnection:
 
     def log(self, level: int, form: str, *args: object) -> None:
         """Handles a log call from a Kafka client. The last argument is the message text."""
-        text, now = _DURATION.sub("", str(args[-1])), time.monotonic()
+        text, now = _DURATION_PATTERN.sub("", str(args[-1])), time.monotonic()
         if _find_hint(text):
             self._rejection_reason = text
         if now - self._last_logged_at.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:

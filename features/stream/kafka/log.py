@@ -16,7 +16,7 @@ from tondo.features.stream.log import Event, EventLog, check_partition, check_pa
 from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 
-ROW_BYTES = 16 << 20
+MAX_ROW_BYTES = 16 << 20
 """The maximum row size in bytes."""
 
 _MAX_CONSUMERS = 4  # the number of partitions that can be read concurrently
@@ -43,7 +43,7 @@ class KafkaLog(EventLog):
         *,
         timeout_s: float = 10.0,
         replication: int = 1,
-        row_bytes: int = ROW_BYTES,
+        row_bytes: int = MAX_ROW_BYTES,
         access: Access | None = None,
     ) -> None:
         check_partition_count(partitions)

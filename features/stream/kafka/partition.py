@@ -13,7 +13,12 @@ from typing import NamedTuple
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.stream.frames import decode_event
 from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, unavailable
-from tondo.features.stream.kafka.reader import Extent, KafkaRecord, PartitionReader, SharedConsumer
+from tondo.features.stream.kafka.reader import (
+    KafkaRecord,
+    PartitionReader,
+    PositionRange,
+    SharedConsumer,
+)
 from tondo.features.stream.log import NEVER, Event, expired_offset_error, missing_event_error
 
 
@@ -104,7 +109,7 @@ class KafkaPartition:
             self._next = (records[-1].frame.offset + 1, records[-1].after)
         return records
 
-    def _position_of(self, offset: int, extent: Extent, deadline: Deadline) -> int:
+    def _position_of(self, offset: int, extent: PositionRange, deadline: Deadline) -> int:
         """Returns an offset's Kafka position, or the high watermark for a future offset."""
         if offset == self._next[0] and self._next[1] >= extent.low:
             return self._next[1]
@@ -138,7 +143,7 @@ class KafkaPartition:
         return low
 
     def _first_since(
-        self, appended_at: int, before: KafkaRecord, extent: Extent, deadline: Deadline
+        self, appended_at: int, before: KafkaRecord, extent: PositionRange, deadline: Deadline
     ) -> KafkaRecord:
         """Finds the first record appended at or after a timestamp, by binary search.
 
@@ -154,13 +159,13 @@ class KafkaPartition:
                 low = record.after
         return first
 
-    def _first_retained(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
+    def _first_retained(self, extent: PositionRange, deadline: Deadline) -> KafkaRecord | None:
         if self._first is None or self._first[0] != extent.low:
             record = self._reader.first(extent.low, extent.high, deadline)
             self._first = None if record is None else (extent.low, record)
         return self._first and self._first[1]
 
-    def _refresh_end(self, extent: Extent, deadline: Deadline) -> PartitionEnd:
+    def _refresh_end(self, extent: PositionRange, deadline: Deadline) -> PartitionEnd:
         if extent.high != self._end.high:
             last = self._find_last_record(extent, deadline)
             if last is None and extent.low > 0:
@@ -176,7 +181,7 @@ class KafkaPartition:
             self._end = PartitionEnd(*offset_and_time, extent.high)
         return self._end
 
-    def _find_last_record(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
+    def _find_last_record(self, extent: PositionRange, deadline: Deadline) -> KafkaRecord | None:
         """Returns the last committed record, or None if the partition is empty."""
         step = 8
         while True:

@@ -31,7 +31,7 @@ class KafkaRecord(NamedTuple):
         return self.position + (2 if self.frame.last else 1)
 
 
-class Extent(NamedTuple):
+class PositionRange(NamedTuple):
     """A partition's readable range of Kafka positions, from first retained to last committed.
 
     The upper bound is exclusive.
@@ -101,7 +101,7 @@ class PartitionReader:
         self._position: int | None = None
         self._last_error: object = "the request timed out"
 
-    def extent(self, deadline: Deadline) -> Extent:
+    def extent(self, deadline: Deadline) -> PositionRange:
         """Returns the range of positions that are currently readable."""
         while True:
             try:
@@ -109,7 +109,7 @@ class PartitionReader:
                     self._topic_partition(), timeout=deadline.left, cached=False
                 )
                 if positions is not None:
-                    return Extent(*positions)
+                    return PositionRange(*positions)
             except KafkaException as error:
                 self._last_error = error.args[0].str()
             if deadline.is_over:

@@ -36,7 +36,7 @@ _RETRYABLE_ERRORS = (
 _RETRY_DELAY_S = 0.05
 _log = logging.getLogger("tondo.redis")
 _REQUIRED_CONFIG = {"appendonly": "yes", "appendfsync": "always"}
-_POLICY = "maxmemory-policy"
+_EVICTION_SETTING = "maxmemory-policy"
 
 
 class RedisServers:
@@ -114,8 +114,8 @@ def check_durable(server: Any, url: str) -> None:
         for name, value in _REQUIRED_CONFIG.items()
         if settings.get(name, value) != value
     ]
-    if settings.get(_POLICY, "").startswith("allkeys"):
-        missing_settings.append(f"{_POLICY} noeviction")
+    if settings.get(_EVICTION_SETTING, "").startswith("allkeys"):
+        missing_settings.append(f"{_EVICTION_SETTING} noeviction")
     if missing_settings:
         raise Conflict(
             f"this Redis may lose acknowledged events: it lacks {', '.join(missing_settings)}",
@@ -132,7 +132,7 @@ def _fetch_config(server: Any) -> dict[str, str]:
     """Returns the durability settings that the server exposes."""
     try:
         # Redis 6 takes only one name at a time.
-        replies = [server.config_get(name) for name in (*_REQUIRED_CONFIG, _POLICY)]
+        replies = [server.config_get(name) for name in (*_REQUIRED_CONFIG, _EVICTION_SETTING)]
         return {name: value for reply in replies for name, value in reply.items()}
     except exceptions.ResponseError as error:
         if not (is_unknown_command(error) or isinstance(error, exceptions.NoPermissionError)):
@@ -142,7 +142,7 @@ def _fetch_config(server: Any) -> dict[str, str]:
         {"appendonly": "yes" if info["aof_enabled"] else "no"} if "aof_enabled" in info else {}
     )
     return settings | (
-        {_POLICY: str(info["maxmemory_policy"])} if "maxmemory_policy" in info else {}
+        {_EVICTION_SETTING: str(info["maxmemory_policy"])} if "maxmemory_policy" in info else {}
     )
 
 

@@ -21,7 +21,9 @@ from tondo.features.stream.topics.logical import InvalidValue
 from tondo.features.values.dtypes import DType, as_list
 
 Key = TypeVar("Key", bound=Hashable)
-_OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?")
+_OPTION_PATTERN = re.compile(
+    r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?"
+)
 """Matches CLI options in file hints, which are rewritten as source arguments for topics."""
 
 
@@ -62,4 +64,4 @@ def _to_invalid_value(column: Column, error: Exception) -> InvalidValue:
     message = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
     if error.hint in HINTS.values():
         return InvalidValue(message, f"{error.hint} Or declare another type in the source.")
-    return InvalidValue(message, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))
+    return InvalidValue(message, _OPTION_PATTERN.sub(r'\1="\2"', error.hint).replace('=""', "="))

@@ -26,7 +26,7 @@ _BEFORE_HINTS = {
     "mysql": "Set binlog_row_image=FULL.",
     "mariadb": "Set binlog_row_image=FULL.",
 }
-_ZERO = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
+_ZERO_VALUE_PATTERN = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
 """Matches the zero value of a time, number, UUID or JSON document as a string."""
 
 
@@ -181,7 +181,7 @@ def _is_zero(value: Any) -> bool:
         # The filler for a geometry has a header, and then zeros.
         return all(_is_zero(part) for name, part in value.items() if name != "wkb")
     if isinstance(value, str):
-        return _ZERO.fullmatch(value) is not None
+        return _ZERO_VALUE_PATTERN.fullmatch(value) is not None
     return (
         not any(value) if isinstance(value, bytes) else isinstance(value, InvalidValue) or not value
     )

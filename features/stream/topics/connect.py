@@ -103,7 +103,7 @@ def _fields(schema: _Schema) -> dict[str, _Schema]:
 def _compile(schema: _Schema) -> _Label | None:
     """Builds a function that applies a schema's logical types, or returns None if it has none."""
     if label := LABELS.get(schema.get("name", "")):
-        return partial(_add_label, label)
+        return partial(_wrap_logical_type, label)
     if schema.get("name") == _DECIMAL:
         return partial(_decode_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
@@ -118,7 +118,7 @@ def _compile(schema: _Schema) -> _Label | None:
     return partial(_label_record, labels) if labels else None
 
 
-def _add_label(label: type, value: Any) -> Any:
+def _wrap_logical_type(label: type, value: Any) -> Any:
     """Wraps a value in its logical type, accepting numbers encoded as strings or floats."""
     is_number = re.fullmatch(r"-?\d+", value) if type(value) is str else type(value) is float
     return label(value) if is_number or issubclass(label, type(value)) else value

@@ -63,7 +63,7 @@ class MessageConverter:
 
         Raises Unavailable if the schema registry is unavailable.
         """
-        self._decode.forget_failures()
+        self._decode.clear_cached_failures()
         rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
         problems: dict[int, InvalidValue] = {}
         for message in messages:

@@ -40,7 +40,7 @@ class Decode:
         prefix = data[:size]
         return (self._parsers.get(prefix) or self._load(prefix))(data[size:])
 
-    def forget_failures(self) -> None:
+    def clear_cached_failures(self) -> None:
         """Clears cached schema failures, so that the lookups are retried."""
         self._failures.clear()
 

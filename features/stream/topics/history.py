@@ -17,7 +17,7 @@ from tondo.features.errors import Unavailable
 from tondo.features.offline.ingest import store_dead_letters
 from tondo.features.offline.lake import MARK_PREFIX, OFFSET, PARTITION, Lake, source_table
 from tondo.features.stream.log import Event
-from tondo.features.stream.message_letters import letter_table
+from tondo.features.stream.message_letters import stream_dead_letter_table
 from tondo.features.stream.screen import EventClassifier
 from tondo.features.stream.topics.dead_letters import DeadLetters
 from tondo.features.stream.topics.progress import FeedProgress
@@ -87,7 +87,7 @@ class TopicHistory:
             block = self.screen([Event(n, self.known_at(*e), e[0]) for n, e in enumerate(pairs)])
             letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
             if letters.num_rows:
-                self._lake.create(letter_table(self.source))
+                self._lake.create(stream_dead_letter_table(self.source))
                 digest = f"{self._mark}.{sha256(progress_json).hexdigest()}"
                 store_dead_letters(self._lake, self.source, [letters], digest)
             accepted = [block.accepted.drop_columns([PARTITION, OFFSET])]

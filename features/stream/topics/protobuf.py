@@ -17,7 +17,7 @@ from tondo.features.errors import BadInput
 from tondo.features.stream.topics.logical import Decoded, Encoding, Parse
 from tondo.features.stream.topics.protobuf_values import ValueReader, message_reader
 
-_MAIN = "<message>"
+_ROOT_FILE_NAME = "<message>"
 _ENCODING = Encoding("Set time.precision.mode=connect.")
 """Confluent's converter drops the names of Debezium's time types, but keeps Kafka Connect's."""
 
@@ -28,12 +28,12 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
     ``references`` maps import paths to their base64-encoded descriptors.
     """
     pool = descriptor_pool.DescriptorPool()
-    file = _add_proto_file(pool, _MAIN, {**references, _MAIN: text}, set())
+    file = _add_proto_file(pool, _ROOT_FILE_NAME, {**references, _ROOT_FILE_NAME: text}, set())
 
     @cache
     def resolve_type(indexes: tuple[int, ...]) -> tuple[Any, ValueReader]:
         name = file.message_type[indexes[0]].name
-        descriptor = pool.FindFileByName(_MAIN).message_types_by_name[name]
+        descriptor = pool.FindFileByName(_ROOT_FILE_NAME).message_types_by_name[name]
         for index in indexes[1:]:
             descriptor = descriptor.nested_types[index]
         return message_factory.GetMessageClass(descriptor), message_reader(descriptor)

@@ -13,7 +13,14 @@ import pyarrow as pa
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import ORDERS, UNITS
 from tondo.features.reading.stamps import _FORMATS
-from tondo.features.reading.times import _EARLIEST, _FIRST, _LAST, _LAST_SERIAL, _LATEST, LOCAL
+from tondo.features.reading.times import (
+    _EARLIEST,
+    _LAST_SERIAL,
+    _LATEST,
+    _MAX_TIMESTAMP_US,
+    _MIN_TIMESTAMP_US,
+    LOCAL,
+)
 from tondo.features.stream.topics.casting import cast_values, convert_by_group
 from tondo.features.stream.topics.logical import (
     ConnectTimestamp,
@@ -88,7 +95,9 @@ class TimeColumn:
                 return [_OUT_OF_RANGE] * len(group)
             return cast_values(self._local, group, "time", LOCAL) if is_local else group
 
-        return convert_by_group([_FIRST <= time <= _LAST for time in micros], micros, convert)
+        return convert_by_group(
+            [_MIN_TIMESTAMP_US <= time <= _MAX_TIMESTAMP_US for time in micros], micros, convert
+        )
 
     def _as_number(self, text: str) -> Any:
         if not _NUMBER.fullmatch(text) or ("," in text and self._column.decimal != ","):

@@ -14,7 +14,7 @@ from tondo.app.catalog.deployment_status import (
     INCONCLUSIVE,
     Candidate,
     RolloutProgress,
-    status_of,
+    status_from_progress,
 )
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import FAILED, run_status, save_run
@@ -76,7 +76,7 @@ def platform(tondo: Any, shop: Path) -> Platform:
         for name, phase, said in (("fraud", CANARY, HOSTILE), ("night", INCONCLUSIVE, _FEW)):
             progress = RolloutProgress(phase=phase, began=now, message=said, **course)
             before = catalog.get("Deployment", name).status
-            catalog.set_status("Deployment", name, status_of(progress, now, before))
+            catalog.set_status("Deployment", name, status_from_progress(progress, now, before))
         failed = run_status(FAILED, f"no rows {HOSTILE}", now, {"by": HOSTILE})
         save_run(catalog, "shop.fraud-1", {"model": "shop.fraud"}, failed)
     observe(installation, HOSTILE, "shop")

@@ -20,7 +20,12 @@ from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.times import format_time
 from tondo.features import Source
 from tondo.features.durations import DAY
-from tondo.features.offline.ingest import FILE, REASON, dead_letter_table, store_dead_letters
+from tondo.features.offline.ingest import (
+    FILE_COLUMN,
+    REASON_COLUMN,
+    dead_letter_table,
+    store_dead_letters,
+)
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.ledger import BlockRequest, Meter
 from tondo.genai_gateway.money.sqlite import SqliteLedger
@@ -43,7 +48,7 @@ def observe(platform: Platform, text: str, project: str) -> None:
             text,
         )
     letters = dead_letter_table(clicks).schema.empty_table().to_pydict()
-    row = {**{name: [None] for name in letters}, REASON: [text], FILE: [text]}
+    row = {**{name: [None] for name in letters}, REASON_COLUMN: [text], FILE_COLUMN: [text]}
     table = pa.table(row, schema=dead_letter_table(clicks).schema)
     store_dead_letters(platform.lake(), clicks, [table], "0" * 64)
     _drift(platform, text)

@@ -25,7 +25,7 @@ from tests.support.app.erasure_world import (
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cli import run
-from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.training_set import build_training_set
@@ -79,7 +79,7 @@ def before(tmp_path_factory: pytest.TempPathFactory) -> Before:
     shutil.copytree(home, folder / "full")
     places = {Path(name).parts[0] for name in held(home, KEY)}
     tables = {name: platform.lake().scan(name).to_pylist() for name in platform.lake().tables()}
-    others, subject = of_others(platform, folder), subject_of(LIBRARY, "card", {"card": KEY})
+    others, subject = of_others(platform, folder), parse_subject(LIBRARY, "card", {"card": KEY})
     proof = erase(platform, platform.library(), subject, lambda *_: None)
     shutil.copytree(home, folder / "erased")
     return Before(folder, proof, places, tables, others)

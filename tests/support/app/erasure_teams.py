@@ -119,7 +119,7 @@ class Team:
         ingest(events, folder, "b", "--stream")
         with Checkpoint(platform.home.stream / events.name / "0") as checkpoint:
             platform.snapshots(events.name, 0).take(checkpoint)
-        statistics.compute(
+        statistics.compute_view_statistics(
             platform, platform.library(), self.view.name, (None, None), 100, lambda *_: None
         )
         StepCache(platform.home.steps).put(f"{self.name}_step", {"card": KEY}, family.name)

@@ -16,7 +16,7 @@ from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package
-from tondo.training.package.samples import rows_of
+from tondo.training.package.samples import to_serving_rows
 
 FAMILY, ROWS = "flights.late", 30
 TABLE = table_name(FAMILY)
@@ -31,7 +31,7 @@ def served(package: Package, changed: float = 0.0) -> Platform:
     samples, answer = package.samples().slice(0, ROWS), package.manifest.answer
     scores = package.open_runtime().predict(package.prepare_table(samples)) + changed
     version = Version(FAMILY, 1, answers=answer.dtype)
-    predictions, values = answer.plain(scores), rows_of(package.plan, samples)
+    predictions, values = answer.plain(scores), to_serving_rows(package.plan, samples)
     shape, count = request_shape(package.plan), len(package.plan.outputs)
     entries = []
     for first in range(0, ROWS, 2):

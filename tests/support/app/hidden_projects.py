@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.access.roles import Identity
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, resource_from_definition
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations.declaring import Operation
@@ -33,5 +33,5 @@ def send(operation: Operation, who: Identity, *things: Any, project: str = "") -
         )
         for each in things
     )
-    documents = [document_of(StoredResource(each, 0, 0, 0, 0)) for each in placed]
+    documents = [to_resource_document(StoredResource(each, 0, 0, 0, 0)) for each in placed]
     return call(operation, who, wanted={"resources": documents})

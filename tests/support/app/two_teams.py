@@ -12,7 +12,7 @@ from typing import Any
 import yaml
 
 from tondo.app.alerts.service.book import AlertStore
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.run_status import RUNNING, run_status, save_run
 from tondo.app.cli import run
 from tondo.app.data.operations import features as feature_operations
@@ -167,7 +167,7 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
     keys = [*key_operations.list_keys.call(platform, operator)]
     keys += llm_operations.list_llm_keys.call(platform, operator)
     parts = {
-        "resources": [document_of(each) for each in stored],
+        "resources": [to_resource_document(each) for each in stored],
         "versions": versions,
         "aliases": aliases,
         "cancelled runs": [cancelled_by(platform.home.training / target.run)],

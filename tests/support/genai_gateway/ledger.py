@@ -92,7 +92,7 @@ class World:
         """A replica reports; sometimes the answer is lost and it reports again."""
         who = self.chance.choice(self.replicas)
         if self.chance.random() < 0.3:
-            who._pending_batch = who._pending_batch or who._batch()
+            who._pending_batch = who._pending_batch or who._build_batch()
             if who._pending_batch is not None:
                 await self.ledger.report(who._replica, who._pending_batch)
         await who.flush()

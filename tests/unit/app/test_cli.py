@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT, Tondo
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status
 from tondo.app.catalog.run_status import run_status
 from tondo.app.control.client import control
@@ -282,7 +282,7 @@ def test_a_held_version_is_promoted_only_by_force(tondo: Tondo) -> None:
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(_draft(1, "a-run"))
     with control(open_platform(), "a test") as commands:
-        status = status_data(Status(1, "Succeeded", detail=held))
+        status = serialize_status(Status(1, "Succeeded", detail=held))
         commands.ask("record_run", {"name": "a-run", "spec": {"model": "f"}, "status": status})
     refused = tondo("models", "promote", "shop.fraud:1", "--reason", "I like it")
     assert refused.code == 1
@@ -314,7 +314,7 @@ def test_a_version_without_a_decision_is_promoted_only_by_force(
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(_draft(1, "a-run"))
     with control(open_platform(), "a test") as commands:
-        status = status_data(Status(1, phase))
+        status = serialize_status(Status(1, phase))
         commands.ask("record_run", {"name": "a-run", "spec": {"model": "f"}, "status": status})
     refused = tondo("models", "promote", "shop.fraud:1")
     assert (refused.code, why in refused.err, "--force" in refused.err) == (1, True, True)
@@ -323,7 +323,7 @@ def test_a_version_without_a_decision_is_promoted_only_by_force(
 
 def test_why_tells_the_owner_and_the_operator(tondo: Tondo) -> None:
     """Of a failed run, what went wrong, and where the log of its job is."""
-    status = status_data(run_status("Failed", "lake.paid has no rows", 1, {}))
+    status = serialize_status(run_status("Failed", "lake.paid has no rows", 1, {}))
     with control(open_platform(), "a test") as commands:
         spec = {"model": "f", "job": "train-1"}
         commands.ask("record_run", {"name": "r", "spec": spec, "status": status})

@@ -16,7 +16,7 @@ from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import open_platform
 from tondo.examples.bench.load import Target
 from tondo.examples.bench.point_in_time import compare
-from tondo.examples.bench.prediction_parts import split_by_component, steps
+from tondo.examples.bench.prediction_parts import split_by_component, time_handler_steps
 from tondo.examples.bench.registry import BASELINES, run_bench
 
 
@@ -81,7 +81,9 @@ def test_the_parts_of_a_prediction_are_all_of_it(replica: Any) -> None:
     """The steps of the handler add up, and each sample of a profile counts for one part."""
     model = replica.predictor.model("late")
     bodies = [json.dumps(BODY).encode()] * 3
-    found = steps(replica.app, model, Target("http://here/v1/models/late/predict", bodies))
+    found = time_handler_steps(
+        replica.app, model, Target("http://here/v1/models/late/predict", bodies)
+    )
     whole = found.pop("handler")
     assert sum(found.values()) == pytest.approx(whole, abs=1)
     stacks = [

@@ -13,7 +13,7 @@ from tondo.app.errors import BadInput
 from tondo.app.times import format_time
 from tondo.examples.demo.replay import ReplayClock, ReplayStepResult, append, period_after, play
 from tondo.examples.demo.stage import NEW_YEAR, NOVEMBER, Period
-from tondo.examples.demo.traffic import Body, TimedResponse, parse_response, tally
+from tondo.examples.demo.traffic import Body, TimedResponse, parse_response, summarize_responses
 from tondo.examples.flights.replay import Event, Request, Turn
 
 DAY, HOUR = 86_400_000_000, 3_600_000_000
@@ -123,11 +123,11 @@ def test_the_year_ends() -> None:
 def test_the_tally_counts_versions_levels_and_latency() -> None:
     """Latency is of the answered requests, and every version that answered is counted."""
     answers = [TimedResponse(float(i), version=1 + i % 2, level=i % 4 // 3) for i in range(1, 101)]
-    done = tally([*answers, TimedResponse(900.0, problem="502: gone")])
+    done = summarize_responses([*answers, TimedResponse(900.0, problem="502: gone")])
     assert (done.requests, done.failures, done.undegraded) == (101, 1, 75)
     assert (round(done.p50_ms), round(done.p95_ms)) == (50, 95)
     assert done.versions == {"1": 50, "2": 50}
-    assert tally([]).requests == 0
+    assert summarize_responses([]).requests == 0
 
 
 def test_an_answer_is_read_or_its_problem_is_told() -> None:

@@ -48,9 +48,9 @@ from tondo.genai_gateway.upstreams.addresses import may_connect, validate_base_u
 from tondo.genai_gateway.upstreams.credentials import Secret, open_secret
 from tondo.genai_gateway.upstreams.dispatch import race_with_delay
 from tondo.genai_gateway.upstreams.routing import (
-    Health,
     Route,
     Target,
+    TargetHealth,
     Timeouts,
     eligible_targets,
     order_targets,
@@ -68,7 +68,7 @@ def test_weights_are_kept_and_priorities_come_first() -> None:
         Target("c", "m", weight=0),
         Target("d", "m", weight=9, priority=1),
     ]
-    health, chance = Health(ManualClock()), random.Random(1)
+    health, chance = TargetHealth(ManualClock()), random.Random(1)
     drawn = [order_targets(targets, health, chance) for _ in range(4_000)]
     first = Counter(targets[0].provider for targets in drawn)
     assert 0.72 < first["a"] / 4_000 < 0.78
@@ -78,7 +78,7 @@ def test_weights_are_kept_and_priorities_come_first() -> None:
 def test_three_failures_let_a_target_rest_longer_each_time() -> None:
     """A target that fails is asked last for a while; a success forgets all; rest never shrinks."""
     clock = ManualClock()
-    health, target = Health(clock), Target("a", "m")
+    health, target = TargetHealth(clock), Target("a", "m")
     rests = []
     for _ in range(3):
         for _ in range(3):

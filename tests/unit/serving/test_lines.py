@@ -13,7 +13,7 @@ from tondo.app.data.service.served_log import request_ids
 from tondo.features.durations import HOUR
 from tondo.features.errors import Unavailable
 from tondo.serving.web import lines
-from tondo.serving.web.lines import MAX_LINE
+from tondo.serving.web.lines import MAX_LINE_BYTES
 
 PATH, KIND = "/v1/models/late/predict", "application/x-ndjson; charset=utf-8"
 SCOPE = {"type": "http", "method": "POST", "path": PATH, "query_string": b"",
@@ -79,7 +79,7 @@ def test_what_is_wrong_with_all_ends_the_answer(replica: Any) -> None:
     assert only.pop("ends_stream") is True
     assert only == {"row": 0, "status": 503, "detail": "the store is away", "hint": "later"}
     replica.reader.failure = None
-    last = ask(replica, line(), b"x" * (MAX_LINE + 1), line())[-1]
+    last = ask(replica, line(), b"x" * (MAX_LINE_BYTES + 1), line())[-1]
     assert (last["row"], last["status"]) == (1, 400)
 
 

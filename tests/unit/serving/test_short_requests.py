@@ -91,7 +91,7 @@ def served(replica: Any) -> Iterator[Served]:
     """The replica's application, open for short requests."""
     before = FastLane.handler, FastLane.at_once
     FastLane.open(replica.app)
-    short_requests._heads.clear()
+    short_requests._header_cache.clear()
     yield Served(replica)
     FastLane.handler, FastLane.at_once = before
 

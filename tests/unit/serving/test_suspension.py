@@ -15,7 +15,7 @@ from tests.support.serving.surfaces_alike import SURFACES, serve
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.testing import ManualClock
-from tondo.serving.inference.scores import values_of
+from tondo.serving.inference.scores import build_custom_input
 from tondo.serving.inputs.tensors import Tensor
 from tondo.serving.models import suspension
 from tondo.serving.models.suspension import WatchedModels
@@ -104,4 +104,4 @@ def test_lists_of_the_wrong_shape_are_the_clients_mistake(shape: tuple[int, ...]
     """They never reach the model's code."""
     tensors = {"n": Tensor("n", "FP64", np.zeros(2)), "v": Tensor("v", "FP64", np.zeros(shape))}
     with pytest.raises(BadInput, match="'v' has invalid shape"):
-        values_of(tensors, {"n": "number", "v": "list"})
+        build_custom_input(tensors, {"n": "number", "v": "list"})

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from tests.support.serving.tables import ARROW, stream
 from tests.support.training.learnable_flights import flights_plan
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.arrow import read_table, request_of
+from tondo.serving.inputs.arrow import read_table, table_to_request
 from tondo.serving.inputs.plan import request_shape
 
 PLAN = request_shape(flights_plan())
@@ -148,4 +148,4 @@ def test_a_damaged_stream_is_refused(data: st.DataObject) -> None:
     noise = data.draw(st.binary(min_size=cut, max_size=cut))
     for damaged in (bytes(body), bytes(body[:cut]), noise):
         with suppress(BadInput):
-            request_of(PLAN, read_table(damaged))
+            table_to_request(PLAN, read_table(damaged))

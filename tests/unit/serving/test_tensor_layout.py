@@ -8,7 +8,7 @@ import pytest
 
 from tondo.features.errors import BadInput
 from tondo.serving.inference.request import read_infer
-from tondo.serving.inference.scores import matrix_of
+from tondo.serving.inference.scores import build_feature_matrix
 
 COLUMNS = ("amount", "city", "age")
 CODES = {"city": {"Oslo": 0, "Lima": 1, "Pune": 2}}
@@ -17,7 +17,7 @@ CODES = {"city": {"Oslo": 0, "Lima": 1, "Pune": 2}}
 def _matrix(rows, parameters):
     tensor = {"name": "features", "datatype": "FP32", "shape": [len(rows), 3], "data": rows}
     body = orjson.dumps({"inputs": [{**tensor, "parameters": parameters}]})
-    return matrix_of(read_infer(body, b"").tensors, COLUMNS, CODES)
+    return build_feature_matrix(read_infer(body, b"").tensors, COLUMNS, CODES)
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -12,7 +12,7 @@ import pytest
 
 from tests.servers.collector import Collector, otlp_collector, told
 from tests.unit.conftest import Bench, Exporter, json_lines
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import Unavailable
 from tondo.serving.models.cache import ModelCache
@@ -28,7 +28,7 @@ PATH = "/v1/models/late/predict"
 
 
 class TracedBench(Bench):
-    """A replica whose parts are wrapped as ``make_replica`` wraps them."""
+    """A replica whose parts are wrapped as ``create_replica`` wraps them."""
 
     def __init__(self, folder: Path, url: str, rate: float) -> None:
         super().__init__(folder)
@@ -125,7 +125,7 @@ def test_without_a_collector_nothing_is_wrapped(
 ) -> None:
     """The replica is made of the bare parts, as if there were no traces."""
     monkeypatch.setitem(sys.modules, "tondo.serving.tracing.tracer", None)
-    made: Any = make_replica(open_platform(), Exporter())
+    made: Any = create_replica(open_platform(), Exporter())
     assert made.http is made.app
     assert made.predictor._log is made.log
 
@@ -135,5 +135,5 @@ def test_a_replica_is_wrapped_if_there_is_a_collector(
 ) -> None:
     """By the settings alone."""
     monkeypatch.setenv("TONDO_TRACES_URL", collector.url)
-    made = make_replica(open_platform(), Exporter())
+    made = create_replica(open_platform(), Exporter())
     assert made.http is not made.app

@@ -8,7 +8,7 @@ from scipy.special import expit, softmax
 from sklearn.metrics import log_loss
 
 from tondo.training.calibration import calibration_remarks
-from tondo.training.precision import lost_label_precision
+from tondo.training.precision import label_precision_warning
 from tondo.training.target_remarks import weak_target_remarks
 
 
@@ -35,8 +35,8 @@ def test_the_log_loss_of_classes_is_that_of_scikit_learn():
 def test_a_label_that_float32_flattens_gets_a_remark():
     """Seconds since 1970 are 128 apart in float32."""
     spread = np.random.default_rng(0).normal(0, 20, 500)
-    assert "float32" in lost_label_precision(1.7e9 + spread)
-    assert not any(map(lost_label_precision, (spread, 1.7e9 + spread * 1e6, np.full(9, 1.7e9))))
+    assert "float32" in label_precision_warning(1.7e9 + spread)
+    assert not any(map(label_precision_warning, (spread, 1.7e9 + spread * 1e6, np.full(9, 1.7e9))))
 
 
 def test_a_small_target_that_is_worse_than_a_constant_is_named():

@@ -15,7 +15,7 @@ from tests.support.training.learnable_flights import flights_frame, flights_mode
 from tondo.features import ref
 from tondo.features.testing import ManualClock
 from tondo.training import steps
-from tondo.training.compression.variants import Variant, choose, variants
+from tondo.training.compression.variants import Variant, build_variants, select_variant
 from tondo.training.dataset import TrainingFrame, TrainingRows, read_rows
 from tondo.training.progress import Report, silent
 from tondo.training.steps import RunContext
@@ -68,7 +68,7 @@ def found(context: RunContext) -> Mapping[str, Variant]:
     dataset = steps.prepare(context)
     package = steps.assemble(context, dataset, steps.train(context, dataset))
     served = pa.concat_tables([frame_of(500, 1), dataset.test.table])
-    made, not_made = variants(context, 3, package, LIMIT, served)
+    made, not_made = build_variants(context, 3, package, LIMIT, served)
     assert not_made == {}
     return {one.name: one for one in made}
 
@@ -97,7 +97,7 @@ def test_a_student_is_small_and_fast(context: RunContext, found: Mapping[str, Va
     assert student.model.parameters["student_of"] == 3
     lesson: TrainingRows = read_rows(context.folder / "student" / "data" / "train.parquet")
     assert len(lesson.label) == ROWS * 6 // 10 + 500
-    assert choose(list(found.values()), LIMIT) == (
+    assert select_variant(list(found.values()), LIMIT) == (
         student,
         "student is the cheapest variant within 0.01 of the original's auc",
     )
@@ -107,11 +107,11 @@ def test_the_original_stays_if_nothing_is_as_good_and_cheaper(found: Mapping[str
     """The reason says which of both is missing."""
     original, pruned, _ = found.values()
     worse = replace(pruned, loss=0.001)
-    assert choose([original, worse], 0.0)[0] is original
-    assert "no variant is within 0 of" in choose([original, worse], 0.0)[1]
+    assert select_variant([original, worse], 0.0)[0] is original
+    assert "no variant is within 0 of" in select_variant([original, worse], 0.0)[1]
     slow = replace(worse, profile={**original.profile, "row_us": 1e6})
-    assert choose([original, slow], 0.01)[0] is original
-    assert "is cheaper" in choose([original, slow], 0.01)[1]
+    assert select_variant([original, slow], 0.01)[0] is original
+    assert "is cheaper" in select_variant([original, slow], 0.01)[1]
 
 
 def test_a_large_network_can_be_trained_in_8_bits(
@@ -127,7 +127,7 @@ def test_a_large_network_can_be_trained_in_8_bits(
     context = RunContext(model, frame, "r", tmp_path, TorchTrainer(), ManualClock(0), silent)
     dataset = steps.prepare(context)
     package = steps.assemble(context, dataset, steps.train(context, dataset))
-    made, not_made = variants(context, 1, package, 0.0)
+    made, not_made = build_variants(context, 1, package, 0.0)
     small = next(one for one in made if one.name == "int8")
     assert not_made == {"pruned": "every column is needed"}
     assert abs(small.loss) < LIMIT

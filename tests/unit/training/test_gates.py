@@ -35,11 +35,11 @@ from tondo.training.gallery import MemoryGallery
 from tondo.training.learned_rows import SeenRows, load_seen_rows
 from tondo.training.metrics import MEASURES, Outcomes, measure
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.paired import Predictions, advantage, chance_margin, jackknife_groups
+from tondo.training.paired import Predictions, advantage, jackknife_groups, significance_margin
 from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
-from tondo.training.target_remarks import decisive_row_remarks
+from tondo.training.target_remarks import noisy_metric_remarks
 from tondo.training.trainers.xgboost import LocalTrainer
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -179,7 +179,7 @@ def held_share(kind: str, metric: str, noise: float, runs: int, repeats: int = 1
         )
         groups = jackknife_groups(model, split.table.take(rows))
         loss = -advantage(metric, ours.metric(metric) or 0, theirs.metric(metric) or 0)
-        held += loss > 0 and loss > chance_margin(metric, ours, theirs, groups, 0.01)
+        held += loss > 0 and loss > significance_margin(metric, ours, theirs, groups, 0.01)
     return held / runs
 
 
@@ -405,7 +405,7 @@ def test_a_run_reports_a_label_that_has_shifted(tmp_path, shift):
 def test_a_few_decisive_test_rows_are_pointed_out():
     """An outlier among numbers, or two positives."""
     labels = np.random.default_rng(0).normal(size=2_000)
-    assert not [*decisive_row_remarks("value", labels)]
-    assert not [*decisive_row_remarks("probability", labels > 2)]
-    assert "only 2 test row" in next(decisive_row_remarks("probability", np.arange(2_000) < 2))
-    assert "accounts for 100%" in next(decisive_row_remarks("value", np.append(labels, 999)))
+    assert not [*noisy_metric_remarks("value", labels)]
+    assert not [*noisy_metric_remarks("probability", labels > 2)]
+    assert "only 2 test row" in next(noisy_metric_remarks("probability", np.arange(2_000) < 2))
+    assert "accounts for 100%" in next(noisy_metric_remarks("value", np.append(labels, 999)))

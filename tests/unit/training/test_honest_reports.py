@@ -23,7 +23,7 @@ from tests.support.training.trained import tried_here
 from tondo.features import ref
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package.columns import compile_table, matrix_columns
-from tondo.training.precision import lost_precision
+from tondo.training.precision import precision_loss_warning
 from tondo.training.promotion import Promote
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -43,7 +43,7 @@ def test_lost_differences_are_reported(start: float, step: float, is_lost: bool)
     """With the offset that the remark names, the model gets all values."""
     rows, plan = with_distances(start + step * np.arange(40.0)), flights_plan()
     (column,) = matrix_columns(plan, {"d": ref("leg:distance")})
-    remark = lost_precision("leg:distance", column, plan, [rows])
+    remark = precision_loss_warning("leg:distance", column, plan, [rows])
     assert bool(remark) == is_lost
     if is_lost:
         hint = remark.partition("columns (")[2].partition("), and")[0]

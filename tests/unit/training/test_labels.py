@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.support.training.learnable_flights import flights_frame, flights_model, flights_plan
-from tondo.app.runs.commands.training import train_text
+from tondo.app.runs.commands.training import format_training_result
 from tondo.features import col
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.testing import ManualClock
@@ -100,7 +100,7 @@ def test_a_test_period_of_one_class_is_said() -> None:
     done = {"family": "shop.fraud", "version": 2, "metric": "auc", "value": None, "why": held.why}
     empty = {"promotable": False, "promoted": False, "leftOut": [], "noPlot": "", "report": "r"}
     empty |= {"cached": [], "remarks": [], "page": ""}
-    lines = train_text({**done, **empty, "baselines": {"other": None}}).splitlines()
+    lines = format_training_result({**done, **empty, "baselines": {"other": None}}).splitlines()
     assert lines[0] == "shop.fraud:2  auc -"
     assert lines[1].endswith("the test period contains only one class")
 

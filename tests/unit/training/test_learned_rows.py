@@ -32,7 +32,7 @@ def judged(folder: Path, old: str, new: str, kept: list[str], now: Any = ROWS) -
     champion = SeenRows(training_set=TrainingSet(*about, str(folder), before.bounds()))
     learned = ROWS[~is_in_split(pa.table(ROWS), "at", before.bounds()["test"])]
     test = now[is_in_split(pa.table(now), "at", after.bounds()["test"])].reset_index(drop=True)
-    mask, is_certain = champion.among(
+    mask, is_certain = champion.seen_mask(
         flights_model(split=after), pa.table(test[sorted({new, *kept})])
     )
     return mask.tolist() == test[new].isin(learned[new]).tolist(), is_certain

@@ -26,7 +26,7 @@ from tests.support.training.output_names import LEVELS, graph
 from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training import custom_model, steps
-from tondo.training.evaluation_page.remarks import remarks
+from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unpack_model
 from tondo.training.package.output_matching import OutputOptions, match_outputs
@@ -243,4 +243,6 @@ def test_remarks_are_about_the_column_that_they_name(tmp_path: Path) -> None:
     package = steps.assemble(
         context, dataset, import_pickle_in_process(case.file, dataset, options)
     )
-    assert not [text for text in remarks(context.model, dataset, package) if "all rows" in text]
+    assert not [
+        text for text in evaluation_warnings(context.model, dataset, package) if "all rows" in text
+    ]

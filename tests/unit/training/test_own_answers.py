@@ -23,7 +23,7 @@ from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.own_code.main import NUMBER, Predictor
-from tondo.training.package.samples import scores_of
+from tondo.training.package.samples import recorded_scores
 
 Predict = Callable[[Any], Any]
 X = np.random.default_rng(0).random(40)
@@ -194,7 +194,7 @@ def test_training_asks_a_class_in_its_own_process(tmp_path: Path) -> None:
 
     samples = package("Sorted").samples()
     expected = samples["leg__distance"].to_numpy() / 3_000
-    np.testing.assert_allclose(scores_of(samples)[:, 1], expected)
+    np.testing.assert_allclose(recorded_scores(samples)[:, 1], expected)
     for name, reason in (("Unnamed", "the columns a, b"), ("Dropping", "one prediction per row")):
         with pytest.raises(BadInput, match=reason):
             package(name)

@@ -28,7 +28,7 @@ from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.own_code.runtime import OwnCodeRuntime, _Call
-from tondo.training.package.samples import rows_of
+from tondo.training.package.samples import to_serving_rows
 from tondo.training.run import RunResult
 
 ROWS = 1_000
@@ -128,7 +128,7 @@ def test_a_class_answers_like_any_other_model(made: RunResult, runtime: OwnCodeR
     assert (package.manifest.framework, package.manifest.data()["format"]) == ("python", 3)
     assert made.version.primary is not None
     samples = package.samples()
-    by_row = runtime.predict(package.prepare(rows_of(package.plan, samples)))
+    by_row = runtime.predict(package.prepare(to_serving_rows(package.plan, samples)))
     by_table = runtime.predict(package.prepare_table(samples))
     late = np.nan_to_num(samples["carrier_delay__mean_3h"].to_numpy()) > 5
     away = np.array(samples["leg__dest"].to_pylist()) == "MIA"

@@ -27,9 +27,9 @@ def test_what_killed_processes_left_is_removed(
     used = os.open(tmp_path / "tondo-own-used", os.O_RDONLY)
     try:
         fcntl.flock(used, fcntl.LOCK_SH)
-        own = own_folder.own_folder()
+        own = own_folder.scratch_folder()
     finally:
         os.close(used)
     there = {path.name.removeprefix("tondo-own-") for path in tmp_path.iterdir()}
     assert there == {"used", "new", own.name.removeprefix("tondo-own-")}
-    assert own_folder.own_folder() == own
+    assert own_folder.scratch_folder() == own

@@ -36,7 +36,12 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.manifest import manifest_of
 from tondo.training.package.parity import TOLERANCE
-from tondo.training.package.samples import PREDICTION, rows_of, scores_of, write_samples
+from tondo.training.package.samples import (
+    PREDICTION,
+    recorded_scores,
+    to_serving_rows,
+    write_samples,
+)
 
 COLUMNS: dict[str, Expr] = {
     "mean_3h": ref("carrier_delay:mean_3h"),
@@ -134,7 +139,7 @@ def test_predictions_of_another_release_may_be_rounded_otherwise(
     """Both releases may differ from the library by the tolerance, so from each other by two."""
     copy = shutil.copytree(package.path, tmp_path / "copy")
     samples = package.samples()
-    outputs, recorded = samples.drop_columns([PREDICTION]), scores_of(samples)
+    outputs, recorded = samples.drop_columns([PREDICTION]), recorded_scores(samples)
     write_samples(copy, outputs, recorded + 1.9 * TOLERANCE)
     assert validate_in_child(copy, tree_digest(copy)).largest_difference > TOLERANCE
     write_samples(copy, outputs, recorded + 3 * TOLERANCE)
@@ -191,7 +196,7 @@ def test_what_does_not_convert_is_served_natively(tmp_path: Path) -> None:
 def test_rows_and_table_give_one_matrix(package: Package) -> None:
     """Serving's rows and training's table become the same float32 matrix."""
     frame = flights_frame(300, seed=5)
-    rows = rows_of(package.plan, frame)
+    rows = to_serving_rows(package.plan, frame)
     np.testing.assert_array_equal(package.prepare(rows), package.prepare_table(frame))
 
 

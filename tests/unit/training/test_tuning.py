@@ -21,7 +21,7 @@ from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, search
 from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.space import read_space
-from tondo.training.tuning.trial import Trials, rank_trials, summary
+from tondo.training.tuning.trial import Trials, rank_trials, summarize_trials
 
 DEPTHS = {"max_depth": "1..6", "eta": "0.02..0.5:log"}
 
@@ -59,7 +59,9 @@ def test_hopeless_trials_are_stopped_early(job: TrainingJob, tmp_path: Path) -> 
 def test_a_trial_that_fails_is_listed(job: TrainingJob, tmp_path: Path) -> None:
     """The search goes on without it, and ends with the reason only if every trial fails."""
     ranges = {"grow_policy": "depthwise,sideways"}
-    found = summary(searched(job, tmp_path / "some", ranges, trials=6, method="random"), "auc")
+    found = summarize_trials(
+        searched(job, tmp_path / "some", ranges, trials=6, method="random"), "auc"
+    )
     states = Counter(trial["state"] for trial in found["trials"])
     assert set(states) == {"done", "failed"}
     assert "sideways" in found["trials"][-1]["reason"]
@@ -70,7 +72,7 @@ def test_a_trial_that_fails_is_listed(job: TrainingJob, tmp_path: Path) -> None:
 def test_equals_are_called_equals(job: TrainingJob, tmp_path: Path) -> None:
     """Trials that differ by less than the noise are named, but not one that is clearly worse."""
     trials = searched(job, tmp_path, {"gamma": "0,0.01,1000000"}, trials=6, method="random")
-    found = summary(trials, job.metric)
+    found = summarize_trials(trials, job.metric)
     alike = {trials[number, 0].parameters["gamma"] for number in found["alike"]}
     assert found["trials"][0]["noise"] > 0.001
     assert alike

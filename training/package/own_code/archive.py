@@ -11,7 +11,7 @@ from zipfile import BadZipFile, ZipFile, ZipInfo
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.training.package.own_code.main import ABOUT, CODE
+from tondo.training.package.own_code.main import CODE, METADATA_FILE
 
 _REQUIRED_FIELDS = frozenset(
     {"class", "columns", "load_limit", "memory", "paths", "requirements", "time_limit"}
@@ -22,7 +22,7 @@ def write_archive(metadata: Mapping[str, Any], files: Mapping[str, Path]) -> byt
     """Builds a reproducible ZIP archive from metadata and a mapping of names to files."""
     content = BytesIO()
     with ZipFile(content, "w") as archive:
-        archive.writestr(ZipInfo(ABOUT), orjson.dumps(metadata))
+        archive.writestr(ZipInfo(METADATA_FILE), orjson.dumps(metadata))
         for name, file in sorted(files.items()):
             archive.writestr(ZipInfo(name), file.read_bytes())
     return content.getvalue()
@@ -34,7 +34,7 @@ def with_metadata(archive: bytes, **entries: Any) -> bytes:
     with ZipFile(BytesIO(archive)) as source, ZipFile(content, "w") as target:
         for name in source.namelist():
             data = source.read(name)
-            data = orjson.dumps(orjson.loads(data) | entries) if name == ABOUT else data
+            data = orjson.dumps(orjson.loads(data) | entries) if name == METADATA_FILE else data
             target.writestr(ZipInfo(name), data)
     return content.getvalue()
 
@@ -42,7 +42,7 @@ def with_metadata(archive: bytes, **entries: Any) -> bytes:
 def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> bytes:
     """Returns a copy of the archive with a code folder prepended to its import path."""
     with ZipFile(BytesIO(archive)) as source:
-        metadata = orjson.loads(source.read(ABOUT))
+        metadata = orjson.loads(source.read(METADATA_FILE))
     # The model's class gets a new module name, so that it shadows none of the new modules.
     module, _, name = metadata["class"].partition(":")
     entries = {"class": f"tondo_{module}:{name}", "paths": [folder, *metadata["paths"]]}
@@ -58,7 +58,7 @@ def read_metadata(path: Path) -> Mapping[str, Any]:
     """Reads an archive's metadata. Raises DamagedData if the archive is invalid."""
     try:
         with ZipFile(path) as archive:
-            metadata: Mapping[str, Any] = orjson.loads(archive.read(ABOUT))
+            metadata: Mapping[str, Any] = orjson.loads(archive.read(METADATA_FILE))
             names = map(PurePosixPath, archive.namelist())
     except (BadZipFile, KeyError, OSError, ValueError) as error:
         raise DamagedData(f"{path.name} cannot be read: {error}") from error

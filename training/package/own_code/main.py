@@ -25,7 +25,7 @@ from typing import IO, Any
 import numpy as np
 import pandas as pd
 
-ABOUT = "model.json"
+METADATA_FILE = "model.json"
 """The metadata file with a model's class, input columns and limits."""
 CODE, FILES = "code", "files"
 """The folders for a model's code and data files."""
@@ -37,7 +37,7 @@ BAD_RESULT_PREFIX = "predict returned"
 """The prefix of errors about a result with the wrong type, shape or names."""
 _POSITIVE = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
-SIZES = struct.Struct("<QQ")
+MESSAGE_SIZES = struct.Struct("<QQ")
 
 
 def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
@@ -75,16 +75,16 @@ def _column(values: Sequence[Any], kind: str) -> Any:
 def send(stream: IO[bytes], header: Mapping[str, Any], content: bytes = b"") -> None:
     """Writes a message that consists of a JSON header and a binary payload."""
     text = json.dumps(header).encode()
-    stream.write(SIZES.pack(len(text), len(content)) + text + content)
+    stream.write(MESSAGE_SIZES.pack(len(text), len(content)) + text + content)
     stream.flush()
 
 
 def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
     """Reads a message, or returns None at the end of the stream."""
-    sizes = stream.read(SIZES.size)
-    if len(sizes) < SIZES.size:
+    sizes = stream.read(MESSAGE_SIZES.size)
+    if len(sizes) < MESSAGE_SIZES.size:
         return None
-    header_size, payload_size = SIZES.unpack(sizes)
+    header_size, payload_size = MESSAGE_SIZES.unpack(sizes)
     return json.loads(stream.read(header_size)), stream.read(payload_size)
 
 
@@ -278,7 +278,7 @@ def _normalize_name(name: Any) -> str:
 
 
 def _serve(stream: Any, folder: Path) -> None:
-    metadata = json.loads((folder / ABOUT).read_bytes())
+    metadata = json.loads((folder / METADATA_FILE).read_bytes())
     try:
         predictor = Predictor(_load_model(folder, metadata), metadata)
     except BaseException:

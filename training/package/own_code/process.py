@@ -134,7 +134,7 @@ class ModelProcess:
             _log.warning("%s", rounding_warning(sorted(names)))
 
     def _send(self, header: bytes, content: bytes) -> None:
-        data = memoryview(main.SIZES.pack(len(header), len(content)) + header + content)
+        data = memoryview(main.MESSAGE_SIZES.pack(len(header), len(content)) + header + content)
         while data:
             try:
                 data = data[self._channel.send(data) :]
@@ -144,11 +144,11 @@ class ModelProcess:
                 raise self._exit_error() from None
 
     def _receive(self) -> tuple[Any, bytes]:
-        data = self._read(bytearray(), main.SIZES.size)
-        header, content = main.SIZES.unpack_from(data)
-        start = main.SIZES.size + header
+        data = self._read(bytearray(), main.MESSAGE_SIZES.size)
+        header, content = main.MESSAGE_SIZES.unpack_from(data)
+        start = main.MESSAGE_SIZES.size + header
         self._read(data, start + content)
-        reply = orjson.loads(data[main.SIZES.size : start])
+        reply = orjson.loads(data[main.MESSAGE_SIZES.size : start])
         if reply.get("names"):
             self.result_names = reply["names"]
         if "error" in reply:

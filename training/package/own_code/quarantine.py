@@ -36,10 +36,10 @@ class Quarantine:
         """Returns whether a caller is quarantined while others are also using the model."""
         with self._lock:
             self._seen_at[caller] = now
-            return self._is_blamed(caller, now) and any(
-                now - at < _QUARANTINE_S and not self._is_blamed(other, now)
+            return self._is_quarantined(caller, now) and any(
+                now - at < _QUARANTINE_S and not self._is_quarantined(other, now)
                 for other, at in self._seen_at.items()
             )
 
-    def _is_blamed(self, caller: int, now: float) -> bool:
+    def _is_quarantined(self, caller: int, now: float) -> bool:
         return now - self._blamed_at.get(caller, _NEVER) < _QUARANTINE_S

@@ -29,7 +29,7 @@ from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadli
 from tondo.features.system.request_caller import CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.own_code.main import ABOUT
+from tondo.training.package.own_code.main import METADATA_FILE
 from tondo.training.package.own_code.process import CodeFailed, ModelProcess, ProcessEnded
 from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
@@ -172,9 +172,9 @@ class _ModelWorker:
             try:
                 with ZipFile(self._path) as archive:
                     archive.extractall(path)
-                self._metadata = orjson.loads((self._folder / ABOUT).read_bytes())
+                self._metadata = orjson.loads((self._folder / METADATA_FILE).read_bytes())
                 self._metadata |= {"answer": self._answer.data()}
-                (self._folder / ABOUT).write_bytes(orjson.dumps(self._metadata))
+                (self._folder / METADATA_FILE).write_bytes(orjson.dumps(self._metadata))
                 self._batch_seconds = self._metadata.get("batch_time", _BATCH_TIME) / SECOND
                 self.process = ModelProcess(self._folder, self._metadata)
             except Exception as error:

@@ -18,7 +18,7 @@ from tondo.training.package.runtimes.int8 import quantize_module
 from tondo.training.package.runtimes.mlp import Mlp, Tower, Towers
 from tondo.training.package.runtimes.transformer import TextNetwork
 
-GROUP = "tondo.modules"
+ENTRY_POINT_GROUP = "tondo.modules"
 
 
 class Int8Network(torch.nn.Module):  # type: ignore[misc]
@@ -45,7 +45,9 @@ _BUILT_IN = {
 
 def module_class(name: str) -> type[torch.nn.Module]:
     """Looks up a built-in or plugin module class. Raises DamagedData if not found."""
-    plugins = {entry_point.name: entry_point for entry_point in entry_points(group=GROUP)}
+    plugins = {
+        entry_point.name: entry_point for entry_point in entry_points(group=ENTRY_POINT_GROUP)
+    }
     if name in _BUILT_IN:
         return _BUILT_IN[name]
     if name in plugins:

@@ -12,7 +12,7 @@ import xgboost
 
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
-from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
+from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.package.xgboost_files import select_classes, trees_of
 
@@ -32,7 +32,7 @@ class XGBoostRuntime(Runtime):
         return np.asarray(scores, dtype=np.float64)
 
 
-def rewrite(
+def convert_booster(
     source: Path, target: Path, classes: Sequence[int] = (), rounds: int | None = None
 ) -> None:
     """Converts an XGBoost model file to UBJSON without feature or category names.
@@ -64,12 +64,14 @@ def rewrite(
     target.write_bytes(booster.save_raw("ubj"))
 
 
-def transform_of(path: Path) -> str:
+def read_transform(path: Path) -> str:
     """Returns the name of the transform that converts the trees' sum to a score."""
-    return TRANSFORM_OF.get(read_ubjson(path.read_bytes())["learner"]["objective"]["name"], "none")
+    return OBJECTIVE_TRANSFORMS.get(
+        read_ubjson(path.read_bytes())["learner"]["objective"]["name"], "none"
+    )
 
 
-def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
+def compute_contributions(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
     """Returns SHAP values of shape (rows, outputs, inputs + 1), with the base value last.
 
     The values sum to the raw margin. Returns None if XGBoost cannot compute them, e.g. for
@@ -85,7 +87,7 @@ def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> F
     return np.asarray(values, dtype=np.float64).reshape(len(matrix), -1, matrix.shape[1] + 1)
 
 
-def gains_of(path: Path, inputs: int) -> Floats:
+def read_gains(path: Path, inputs: int) -> Floats:
     """Returns each input's total split gain, or zeros for a linear model."""
     booster = xgboost.Booster({"nthread": 1}, model_file=path)
     gains = np.zeros(inputs)

@@ -14,7 +14,7 @@ from tondo.training.package.arrays import Bools, Floats32, Ints
 from tondo.training.package.runtimes.flattening import Forest
 from tondo.training.package.structure.forest import LEAF
 
-TRANSFORM_OF = {
+OBJECTIVE_TRANSFORMS = {
     "binary:logistic": "logistic",
     "reg:logistic": "logistic",
     "multi:softprob": "softmax",
@@ -33,7 +33,7 @@ TRANSFORM_OF = {
 """The transform that converts the trees' sum to a score, by objective."""
 
 
-def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
+def parse_forest(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     """Converts a validated model to a Forest.
 
     ``categories`` holds each column's category count, 0 for numbers. Raises DamagedData if the
@@ -41,9 +41,9 @@ def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     """
     learner = model["learner"]
     booster, objective = learner["gradient_booster"], learner["objective"]["name"]
-    if booster["name"] != "gbtree" or objective not in TRANSFORM_OF:
+    if booster["name"] != "gbtree" or objective not in OBJECTIVE_TRANSFORMS:
         raise DamagedData(f"{booster['name']} with {objective} is not a plain sum of trees")
-    trees, transform = booster["model"]["trees"], TRANSFORM_OF[objective]
+    trees, transform = booster["model"]["trees"], OBJECTIVE_TRANSFORMS[objective]
     sizes = np.array([len(tree["left_children"]) for tree in trees])
     starts = np.cumsum(sizes) - sizes
     offset = np.repeat(starts, sizes)

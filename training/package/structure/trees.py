@@ -26,7 +26,7 @@ def check_trees(path: Path, columns: int) -> None:
         raise DamagedData(f"the file is truncated or not a safetensors file: {error}") from error
     column, left, split, score = (arrays[name] for name in _NODE_FIELDS)
     roots, depth, transform, *parts = arrays["about"].tolist()
-    values = _validate_choices(arrays, columns)
+    values = _validate_category_tables(arrays, columns)
     if not 0 <= transform < len(TRANSFORMS) or roots % len(arrays["base"]):
         raise DamagedData("the tree header does not match the model's output count")
     if parts not in ([], [len(arrays["base"])]):
@@ -49,7 +49,7 @@ def check_trees(path: Path, columns: int) -> None:
         raise DamagedData("a tree leaf has a split")
 
 
-def _validate_choices(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
+def _validate_category_tables(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
     """Validates the category tables and returns the width of the expanded input matrix."""
     width = 2 * columns + 1
     for name, table in arrays.items():

@@ -43,15 +43,15 @@ class _UbjsonParser:
         if depth > _MAX_DEPTH:
             raise DamagedData(f"the data is nested deeper than {_MAX_DEPTH} levels")
         if marker in _NUMBERS:
-            return self._number(marker)
+            return self._read_number(marker)
         if marker in _LITERALS:
             return _LITERALS[marker]
         if marker == b"S":
-            return self._text()
+            return self._read_string()
         if marker == b"{":
-            return self._object(depth)
+            return self._read_object(depth)
         if marker == b"[":
-            return self._array(depth)
+            return self._read_array(depth)
         raise DamagedData(f"invalid type marker {marker!r} at byte {self._offset - 1}")
 
     def _take(self, size: int) -> bytes:
@@ -60,35 +60,35 @@ class _UbjsonParser:
         self._offset += size
         return self._content[self._offset - size : self._offset]
 
-    def _number(self, marker: bytes) -> Any:
+    def _read_number(self, marker: bytes) -> Any:
         code = f">{_NUMBERS[marker]}"
         return struct.unpack(code, self._take(struct.calcsize(code)))[0]
 
-    def _size(self) -> int:
+    def _read_size(self) -> int:
         marker = self.marker()
         if marker not in _NUMBERS or marker in b"dD":
             raise DamagedData(f"{marker!r} is not a valid size type")
-        return int(self._number(marker))
+        return int(self._read_number(marker))
 
-    def _text(self) -> str:
-        return self._take(self._size()).decode()
+    def _read_string(self) -> str:
+        return self._take(self._read_size()).decode()
 
-    def _object(self, depth: int) -> dict[str, Any]:
+    def _read_object(self, depth: int) -> dict[str, Any]:
         values: dict[str, Any] = {}
         while self._content[self._offset : self._offset + 1] != b"}":
-            name = self._text()
+            name = self._read_string()
             if name in values:
                 raise DamagedData(f"duplicate key {name!r}")
             values[name] = self.value(self.marker(), depth + 1)
         self._offset += 1
         return values
 
-    def _array(self, depth: int) -> Any:
+    def _read_array(self, depth: int) -> Any:
         marker = self.marker()
         if marker == b"$":
-            return self._numbers()
+            return self._read_typed_array()
         if marker == b"#":
-            size = self._size()
+            size = self._read_size()
             if not 0 <= size <= self.left:
                 raise DamagedData(f"invalid array length {size}: only {self.left} bytes remain")
             return [self.value(self.marker(), depth + 1) for _ in range(size)]
@@ -98,11 +98,11 @@ class _UbjsonParser:
             marker = self.marker()
         return values
 
-    def _numbers(self) -> Any:
+    def _read_typed_array(self) -> Any:
         kind = self.marker()
         if kind not in _NUMBERS or self.marker() != b"#":
             raise DamagedData(
                 f"invalid typed array of {kind!r}: expected a numeric type and a count"
             )
         dtype = np.dtype(f">{_NUMBERS[kind]}")
-        return np.frombuffer(self._take(self._size() * dtype.itemsize), dtype)
+        return np.frombuffer(self._take(self._read_size() * dtype.itemsize), dtype)

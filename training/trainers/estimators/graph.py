@@ -39,7 +39,7 @@ class NotConvertible(BadInput):
 
 
 @dataclass(frozen=True, slots=True)
-class Graph:
+class OnnxGraph:
     """An ONNX model and its input columns, each with its categories (None if numeric)."""
 
     model: bytes
@@ -48,7 +48,7 @@ class Graph:
 
 def pipeline_to_graph(
     pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
-) -> Graph:
+) -> OnnxGraph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
     ``frame`` holds sample rows, and ``texts`` maps each string column to its known values. Raises
@@ -62,8 +62,8 @@ def pipeline_to_graph(
         names = list(pipeline.feature_names_in_)
         if any(name in texts for name in names):
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
-        model = convert_to_onnx(_without_names(pipeline), len(names))
-        return Graph(model.SerializeToString(), dict.fromkeys(names))
+        model = convert_to_onnx(_strip_feature_names(pipeline), len(names))
+        return OnnxGraph(model.SerializeToString(), dict.fromkeys(names))
     parts = [*_transformer_parts(steps[0], frame, texts, cast_frame)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
@@ -71,7 +71,7 @@ def pipeline_to_graph(
     for part in parts:
         builder.add(part, [positions[name] for name in part.names])
     body = convert_to_onnx(Pipeline(pipeline.steps[1:]), builder.width)
-    return Graph(builder.joined(body), {name: texts.get(name) for name in columns})
+    return OnnxGraph(builder.joined(body), {name: texts.get(name) for name in columns})
 
 
 def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int]]:
@@ -87,7 +87,7 @@ def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int
     return steps
 
 
-def _without_names(estimator: Any) -> Any:
+def _strip_feature_names(estimator: Any) -> Any:
     """Returns a copy of a booster without feature names, which the converter cannot handle."""
     if not hasattr(estimator, "get_booster"):
         return estimator

@@ -41,7 +41,7 @@ class Probe:
     is_extreme: bool = False
 
 
-def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
+def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
     """Yields probes that vary one column at a time, then a probe that shuffles all columns."""
     random = np.random.default_rng(0)
 

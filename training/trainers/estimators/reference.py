@@ -28,7 +28,7 @@ from tondo.training.package.reasons import reason
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure
 from tondo.training.trainers.estimators.graph import NotConvertible
-from tondo.training.trainers.estimators.probes import Probe, ProbedColumn, probes
+from tondo.training.trainers.estimators.probes import Probe, ProbedColumn, generate_probes
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def verify_conversion(
 
     prepare = compile_table(dataset.plan, fitted.columns)
     compare(prepare(dataset.validate.table), expected, "the validation rows")
-    for probe in probes(dataset.frame("validate"), columns):
+    for probe in generate_probes(dataset.frame("validate"), columns):
         baseline = _predict_probe(reference, probe)
         if baseline is not None:
             is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)

@@ -10,7 +10,7 @@ from tondo.app.catalog.deployment_status import (
     Replica,
     RolloutProgress,
     ValidationVerdict,
-    progress_of,
+    progress_from_status,
 )
 from tondo.app.catalog.experiment_status import (
     REFUSED,
@@ -25,7 +25,7 @@ from tondo.app.catalog.experiment_status import (
 )
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployment_of
-from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
+from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, parse_version_reference
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.world import ClusterRuntime
 from tondo.app.errors import Conflict, TondoError
@@ -87,7 +87,8 @@ class ExperimentReconciler:
     def running(self) -> Mapping[str, ServedArms]:
         """Returns the arms of running experiments, keyed by model."""
         running = [
-            _parse_experiment(stored) for stored in self.catalog.in_phase("Experiment", RUNNING)
+            _parse_experiment(stored)
+            for stored in self.catalog.list_by_phase("Experiment", RUNNING)
         ]
         return {
             experiment.spec.model: served_arms(experiment.name, experiment.spec, experiment.course)
@@ -170,7 +171,7 @@ class ExperimentReconciler:
     def _find_deployment(self, model: str) -> _ActiveDeployment:
         """Returns a model's deployment. Raises Conflict if it is not serving a version yet."""
         stored, spec = deployment_of(model, self.catalog.list("Deployment"))
-        progress = progress_of(stored.status)
+        progress = progress_from_status(stored.status)
         if progress.serving is None:
             what = f"{stored.resource.address} is not serving a version yet"
             raise Conflict(what, f"For details, run: tondo why {stored.resource.address}")
@@ -189,7 +190,7 @@ class ExperimentReconciler:
                 hint = f"Check its progress: tondo why {address}"
                 raise Conflict(f"{address} is switching versions", hint)
             return deployment.serving
-        version = self.gallery.get(deployment.spec.family, reference_of(arm.version))
+        version = self.gallery.get(deployment.spec.family, parse_version_reference(arm.version))
         return Candidate(version.version, version.package(deployment.spec.part))
 
 

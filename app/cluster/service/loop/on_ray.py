@@ -24,23 +24,23 @@ from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.automation.service.chores import (
     AdaptationScheduler,
-    Chores,
     MonitorScheduler,
+    PeriodicTasks,
     RolloutCheckScheduler,
     close_lost_runs,
 )
-from tondo.app.automation.service.happenings import Registry
+from tondo.app.automation.service.happenings import AuditedRegistry
 from tondo.app.automation.service.rules import create_rule_engine
-from tondo.app.automation.service.schedules import Schedules
+from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
-from tondo.app.automation.service.view_schedules import ViewSchedules
+from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.backup.service.standby import Standby, is_standby_enabled, open_primary_platform
 from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
-from tondo.app.data.service.outage_snapshots import is_due
+from tondo.app.data.service.outage_snapshots import is_snapshot_due
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
@@ -53,7 +53,7 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.entry_point import BACKGROUND
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import JobOutcome, outcome
-from tondo.app.installation.jobs.ray_jobs import CHORES, delete_job, open_jobs, submit
+from tondo.app.installation.jobs.ray_jobs import CHORES, delete_job, submit, unfinished_jobs
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.installation.other_nodes import (
     HomeFollower,
@@ -68,7 +68,7 @@ from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
 from tondo.app.runs.service.training import start, start_once
 from tondo.app.slo.policy.service_levels import WINDOW, is_budget_exhausted
-from tondo.app.slo.service.front_doors import ProxySync, counts_at_proxy, publish_saved_state
+from tondo.app.slo.service.front_doors import ProxySync, publish_saved_state, uses_proxy_counts
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, hand_over
@@ -111,7 +111,7 @@ def build_plane(home: str) -> ControlPlane:
     if tables is not None:
         run_periodically(tables.update, _PUBLISH_S, "cannot publish tables")
     ledger = SloLedger(platform.home.levels)
-    if counts_at_proxy():  # in a thread, because the loop is slow while replicas are missing
+    if uses_proxy_counts():  # in a thread, because the loop is slow while replicas are missing
         run_periodically(ProxySync(platform, ledger).follow, _PROXY_POLL_S, "cannot count requests")
     chores = _chores(platform, catalog, gallery, OutageDetector(platform, tables), ledger)
     return ControlPlane(
@@ -144,10 +144,10 @@ def build_plane(home: str) -> ControlPlane:
 def _chores(
     platform: Platform,
     catalog: Catalog,
-    gallery: Registry,
+    gallery: AuditedRegistry,
     outages: OutageDetector,
     ledger: SloLedger,
-) -> Chores:
+) -> PeriodicTasks:
     clock = platform.clock
     maintenance_interval, alerting = (
         platform.settings.lake.maintain_s * SECOND,
@@ -157,9 +157,9 @@ def _chores(
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
     monitors = MonitorScheduler(catalog, clock, partial(check_monitors, platform))
     adaptations = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
-    schedules = Schedules(platform, catalog, partial(start, platform))
+    schedules = TrainingScheduler(platform, catalog, partial(start, platform))
     rules = create_rule_engine(platform, catalog, gallery, partial(start_once, platform))
-    return Chores(
+    return PeriodicTasks(
         clock,
         {
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
@@ -184,7 +184,7 @@ def _chores(
             ),
             "Materialize": (
                 _CHORE_INTERVAL,
-                ViewSchedules(catalog, clock, RayMaterializations(ray_jobs)),
+                ViewScheduler(catalog, clock, RayMaterializations(ray_jobs)),
             ),
             "ReadOutcomes": (
                 _CHORE_INTERVAL,
@@ -202,7 +202,7 @@ def _chores(
 
 
 def _needs_snapshot(platform: Platform) -> bool:
-    return platform.cluster() is not None and is_due(platform, platform.library())
+    return platform.cluster() is not None and is_snapshot_due(platform, platform.library())
 
 
 def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
@@ -235,7 +235,10 @@ class RayJobs:
         if cluster is None:
             return False
         # Ignore team jobs, whose ids may have the same prefix.
-        if any(job.startswith(f"{kind}-") and not team for job, team in open_jobs(cluster).items()):
+        if any(
+            job.startswith(f"{kind}-") and not team
+            for job, team in unfinished_jobs(cluster).items()
+        ):
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
         submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
@@ -264,7 +267,7 @@ class RayMaterializations:
 
 def read_outcomes(clock: Clock, settings: Settings, ledger: SloLedger) -> None:
     """Polls the replicas' request counts into the SLO ledger. A failed poll loses no counts."""
-    add_replica_counts(clock, settings, ledger, counts_at_proxy())
+    add_replica_counts(clock, settings, ledger, uses_proxy_counts())
 
 
 def add_replica_counts(

@@ -11,20 +11,20 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.chains import chain_policies
-from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
     Candidate,
     ValidationVerdict,
-    progress_of,
-    status_of,
+    progress_from_status,
+    status_from_progress,
 )
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.production import gate_block_reason, was_champion
 from tondo.app.catalog.resources import DEFINITIONS, StoredResource
 from tondo.app.catalog.run_status import has_active_run
-from tondo.app.catalog.served_models import policies_of, projects_in, served_models
+from tondo.app.catalog.served_models import project_specs, served_models, serving_policies
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.policy.reconcile import (
@@ -183,7 +183,7 @@ class ControlPlane:
         stored = self.catalog.list("Deployment")
         library, services = self._definitions()
         self.world.refresh_streams(library.sources())
-        projects = projects_in(s.resource for s in self.catalog.list("Project"))
+        projects = project_specs(s.resource for s in self.catalog.list("Project"))
         deployments = tuple(_parse_deployment(each, projects, self.spent) for each in stored)
         observed = self._observe(stored, deployments)
         desired = DesiredCluster(
@@ -203,7 +203,7 @@ class ControlPlane:
         previous = load_state(self.state_file) or DesiredState(generation=0)
         splits = {split.model: split for split in previous.splits}
         return ObservedCluster(
-            progress={s.resource.name: progress_of(s.status) for s in stored},
+            progress={s.resource.name: progress_from_status(s.status) for s in stored},
             targets={each.name: self._resolve_target(each) for each in deployments},
             pushed=tuple(
                 ServedModelVersion(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
@@ -234,7 +234,7 @@ class ControlPlane:
         is_cached = self._definitions_cache is not None and self._definitions_cache[0] == key
         if not is_cached or self._definitions_cache is None:
             replaced = self.catalog.replaced("FeatureView")
-            library = self.fill_schemas(library_of((s.resource for s in stored), replaced))
+            library = self.fill_schemas(build_library((s.resource for s in stored), replaced))
             plans = tuple(_resolve_plans(library))
             lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
@@ -257,9 +257,9 @@ class ControlPlane:
 
     def _save_progress(self, action: Remember) -> None:
         old_status = self.catalog.get("Deployment", action.deployment).status
-        if progress_of(old_status) != action.before:
+        if progress_from_status(old_status) != action.before:
             return  # changed concurrently by a user; the next round picks that up
-        status = status_of(action.progress, self.clock.now(), old_status)
+        status = status_from_progress(action.progress, self.clock.now(), old_status)
         self.catalog.set_status("Deployment", action.deployment, status, expect=old_status)
         if old_status.phase != status.phase:
             fields = {"deployment": action.deployment, "phase": status.phase}
@@ -268,7 +268,7 @@ class ControlPlane:
     def _validate_candidate(self, action: Validate) -> None:
         name, candidate = action.deployment, action.candidate
         verdict = self._validate_version(self.catalog.get("Deployment", name), candidate)
-        progress = progress_of(self.catalog.get("Deployment", name).status)
+        progress = progress_from_status(self.catalog.get("Deployment", name).status)
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
         if progress.target == candidate and is_waiting:  # not superseded or aborted
             self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
@@ -278,7 +278,7 @@ class ControlPlane:
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         verdict = self._check_training_gates(spec, candidate)
         if not verdict.refused:
-            verdict = self._check_consistency(spec, progress_of(stored.status).serving)
+            verdict = self._check_consistency(spec, progress_from_status(stored.status).serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if verdict.answers and spec.fallback.constant is not None:
@@ -371,7 +371,7 @@ class ControlPlane:
         resources = [each.resource for each in stored]
         stalled_models = served_models(each.resource for each in stored if _is_stalled(each))
         pending_models = stalled_models.keys() - {each.model for each in models}
-        return (*policies_of(resources, pending_models), *chain_policies(resources))
+        return (*serving_policies(resources, pending_models), *chain_policies(resources))
 
     def _build_desired_model(
         self, served: ServedModelVersion, previous: DesiredModel | None

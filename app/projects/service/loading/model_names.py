@@ -7,10 +7,10 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
-from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import TondoError
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -28,7 +28,7 @@ def model_name_warnings(
         return
     monitors = [each for each in resources if each.kind == "Monitor"]
     with suppress(TondoError):  # definitions may depend on tables or on other projects
-        library = library_of(resources)
+        library = build_library(resources)
         services = [each.name for each in resources if each.kind == "FeatureService"]
         for model in models:
             yield from _baseline_warnings(model, services)
@@ -80,7 +80,7 @@ def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Itera
         "served": [spine.served],
     }
     for field, names in fields.items():
-        unknown = [name for name in names if name not in ("", ARRIVED, *columns)]
+        unknown = [name for name in names if name not in ("", ARRIVAL_COLUMN, *columns)]
         yield from _unmatched_warnings(f"{address}: {field}", unknown, columns)
 
 

@@ -252,7 +252,7 @@ def _code_warnings(
     warnings = list(dropped.override_warnings(creations, resources))
     for file, module in modules.items():
         warnings += [
-            *unapplied.ineffective_code(file),
+            *unapplied.ineffective_code_warnings(file),
             *dropped.unused_generator_warnings(file, module),
         ]
         warnings += unapplied.unused_variants(file, vars(module))

@@ -121,7 +121,7 @@ def scan_file(file: Path) -> Iterator[UnappliedResource]:
             yield UnappliedResource(file, call.lineno, kind, name, hint)
 
 
-def ineffective_code(file: Path) -> Iterator[str]:
+def ineffective_code_warnings(file: Path) -> Iterator[str]:
     """Yields warnings for no-op statements, redefined models and duplicate dict keys."""
     tree = syntax_tree(file)
     yield from repeated_key_warnings(file, tree)

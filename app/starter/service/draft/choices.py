@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.calendar_steps import (
     step_lengths,
     with_steady_windows,
 )
-from tondo.app.starter.service.draft.effects import require_kept, require_key, require_links
+from tondo.app.starter.service.draft.effects import require_kept_columns, require_key, require_links
 from tondo.app.starter.service.draft.forecast_notes import forecast_notes, lagged_table_notes
 from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
 from tondo.app.starter.service.draft.horizons import (
@@ -26,7 +26,7 @@ from tondo.app.starter.service.draft.horizons import (
 from tondo.app.starter.service.draft.ids import as_key, is_category, is_named_id
 from tondo.app.starter.service.draft.inputs import drop_joint_leaks, usable_columns, without_totals
 from tondo.app.starter.service.draft.key_names import is_id_name, is_person_name
-from tondo.app.starter.service.draft.key_warnings import distant_subject_notes, reused_id_notes
+from tondo.app.starter.service.draft.key_warnings import linked_entity_notes, reused_id_notes
 from tondo.app.starter.service.draft.leaks import Evidence
 from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.links import find_links, with_key_types
@@ -40,7 +40,7 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.memorizing import find_memorized_groups
 from tondo.app.starter.service.draft.mixed_rows import mixed_row_notes
 from tondo.app.starter.service.draft.omissions import explain_omissions
-from tondo.app.starter.service.draft.outcomes import Outcome, outcome_of
+from tondo.app.starter.service.draft.outcomes import Outcome, infer_outcome
 from tondo.app.starter.service.draft.preparing import counted_values, unused_name, with_row_number
 from tondo.app.starter.service.draft.related import LinkedViews
 from tondo.app.starter.service.draft.routes import Routes, find_routes
@@ -129,7 +129,7 @@ class Choices:
         return sources
 
 
-def choose(
+def choose_features_and_split(
     tables: Sequence[Table],
     predicted: ColumnName,
     ahead: int,
@@ -152,7 +152,7 @@ def choose(
     for table, change in retyped.items():
         routes.changes.setdefault(table, []).insert(0, change)
     main = routes.tables[name]
-    outcome = outcome_of(main.columns[label], guidance.answer)
+    outcome = infer_outcome(main.columns[label], guidance.answer)
     time = times.column
     if not time:
         times.require_certain(main, is_main=True)
@@ -248,7 +248,7 @@ def choose(
         main = with_row_number(main, by[0])
         routes.changes.setdefault(name, []).append(f"adds the column {by[0]} for splitting rows")
         split_notes = [random_split_note(main, by)]
-    if time and by and not guidance.key and _has_one_time(main, by, time):
+    if time and by and not guidance.key and _has_one_timestamp_per_group(main, by, time):
         by, split_notes = [], []  # a split by time keeps such rows together too
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
@@ -257,7 +257,9 @@ def choose(
     lookup_only |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
     if ahead:  # only columns passed to --keep are known at forecast time
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
-        _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
+        _note_forecast_exclusions(
+            main, [n for n in columns if n not in inputs], ids, histories, screening
+        )
         for note in lagged_table_notes(main, views, screening, guidance):
             screening.note(note)
     else:
@@ -270,7 +272,7 @@ def choose(
             is_held_out = memorized.is_subject and not is_decided
             if is_held_out:
                 by, split_notes = memorized.key, [*group_split_notes(main, memorized.key, "")]
-                inputs = _without_group_names(main, inputs, by, screening)
+                inputs = _without_group_key(main, inputs, by, screening)
             split_notes.append(memorized_note(main, memorized, is_held_out=is_held_out))
     separation = Separation()
     assumptions = []
@@ -281,13 +283,13 @@ def choose(
         separation = choose_separation(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
         split_notes += separation.notes
         if by := separation.by:
-            inputs = _without_group_names(main, inputs, by, screening)
+            inputs = _without_group_key(main, inputs, by, screening)
         else:
             assumptions.append(
                 label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
             )
     assumptions += code_assumptions(views, routes, screening, guidance)
-    for note in (*split_notes, *distant_subject_notes(main, outcome, facts, by)):
+    for note in (*split_notes, *linked_entity_notes(main, outcome, facts, by)):
         screening.note(note)
     for column in inputs:
         if "<" in main.columns[column].dtype:
@@ -304,7 +306,7 @@ def choose(
         raise _no_features_error(main, time, outcome, screening, unused)
     require_links(guidance, routes, unused)
     require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
-    require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
+    require_kept_columns(guidance, [(name, column) for column in inputs], views, screening, unused)
     used_columns = [(name, column) for column in (label, time, *inputs, *keys)]
     explain_omissions(
         [t for t in tables if t.name not in unused], used_columns, views, routes, screening
@@ -387,7 +389,7 @@ def _series_note(main: Table, series: Sequence[str], time: str) -> str:
     )
 
 
-def _note_unplanned(
+def _note_forecast_exclusions(
     main: Table,
     names: Sequence[str],
     ids: Collection[str],
@@ -463,13 +465,13 @@ def _choose_split(
     return subject.key, notes
 
 
-def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
+def _has_one_timestamp_per_group(main: Table, key: Sequence[str], time: str) -> bool:
     """Checks whether all rows in each group have the same timestamp, as order lines do."""
     is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
     return not is_finer and main.columns[time].distinct >= _MANY_VALUES
 
 
-def _without_group_names(
+def _without_group_key(
     main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
 ) -> list[str]:
     """Removes the split's group key from the inputs if it looks like a plain id."""

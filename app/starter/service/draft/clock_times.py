@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.findings import MOSTLY, RARE
+from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, RARE_FRACTION
 from tondo.app.starter.service.draft.prepare_functions import add_time_of_day
 from tondo.app.starter.service.draft.steps import AddTimeOfDay
 from tondo.app.starter.service.draft.tables import Column, Table
@@ -28,7 +28,7 @@ def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
             f"column {date} already includes the time of day", f"Remove {clock} from --time."
         )
     times = _combine(table, date, clock)
-    if times.known < MOSTLY * table.columns[date].known:
+    if times.known < MIN_PARSED_FRACTION * table.columns[date].known:
         example = table.columns[clock].values.filter(times.values.is_null())[0].as_py()
         raise BadInput(
             f"column {clock} in {table.name} contains a valid time of day in only {times.known:,} "
@@ -58,18 +58,21 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
             )
         if column.dtype != "str":
             continue
-        if pc.match_substring_regex(column.values, _CLOCK).true_count < MOSTLY * table.rows:
+        if (
+            pc.match_substring_regex(column.values, _CLOCK).true_count
+            < MIN_PARSED_FRACTION * table.rows
+        ):
             continue
         times = _combine(table, date, name)
         topics = _DATE_WORDS.sub("", date), _CLOCK_WORDS.sub("", name)
         is_pair = topics[0].strip("_") == topics[1].strip("_") or not topics[1]
-        if is_pair and table.is_complete and times.known >= (1 - RARE) * table.rows:
+        if is_pair and table.is_complete and times.known >= (1 - RARE_FRACTION) * table.rows:
             hint = (
                 f"The event time of {table.name} is built from {date} and {name}. To use only the "
                 "date,"
             )
             return _with_times(table, times, name, f"{hint} add --time {prefix}{date}.")
-        if times.known >= MOSTLY * table.rows:
+        if times.known >= MIN_PARSED_FRACTION * table.rows:
             option = f"--time {prefix}{date},{name}"
             notes.append(f"Check: if {name} is the time of day for {date}, add {option}.")
     return replace(table, notes=[*table.notes, *notes[:1]])

@@ -11,7 +11,12 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.file_dates import date_order_notes
-from tondo.app.starter.service.draft.findings import NO_VALUES, RARE, Finding, Values
+from tondo.app.starter.service.draft.findings import (
+    NO_VALUES,
+    RARE_FRACTION,
+    InferredType,
+    ValueCounts,
+)
 from tondo.app.starter.service.draft.label_columns import as_labels
 from tondo.app.starter.service.draft.number_columns import are_whole, as_numbers, unread_number_note
 from tondo.app.starter.service.draft.raw_columns import RawColumn
@@ -21,7 +26,7 @@ from tondo.app.starter.service.draft.time_columns import (
     as_times,
     date_order,
     invalid_time_numbers,
-    is_like_dates,
+    looks_like_dates,
     numbers_as_times,
 )
 from tondo.app.starter.service.draft.unread_times import (
@@ -50,7 +55,7 @@ class TableTypes:
     ``unread_times`` lists the columns that look like timestamps but were not parsed.
     """
 
-    findings: dict[str, Finding]
+    findings: dict[str, InferredType]
     format: Format
     notes: list[str]
     unread_times: list[UnreadTime]
@@ -60,8 +65,8 @@ def infer_table_types(
     columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
-    values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
-    date_columns = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
+    values = {raw.name: ValueCounts.of(raw.texts()) for raw in columns if raw.parts}
+    date_columns = [raw for raw in columns if raw.parts and looks_like_dates(values[raw.name])]
     notes = []
     is_order_named = format.dates is not None
     if format.dates is None:
@@ -73,7 +78,7 @@ def infer_table_types(
     if format.dates in ORDERS:
         contexts = [(raw, _parse_context(raw, format)) for raw in date_columns]
         notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
-    findings: dict[str, Finding] = {}
+    findings: dict[str, InferredType] = {}
     unparsed_columns, doubts = [], []
     short = {
         raw.name: texts
@@ -86,10 +91,10 @@ def infer_table_types(
         is_required = is_time(raw) and raw.name not in short
         finding = _infer_type(raw, format, values.get(raw.name), is_required, is_outcome(raw))
         if finding.dtype in ("int", "float") and not is_outcome(raw):
-            times = _as_times(raw, format, finding, is_required=is_required)
+            times = _parse_numeric_times(raw, format, finding, is_required=is_required)
             if times is None and is_time(raw):
                 with suppress(BadInput):
-                    times = _as_times(raw, format, finding, is_required=True)
+                    times = _parse_numeric_times(raw, format, finding, is_required=True)
             if times is not None and times.dtype is None:
                 doubts += times.notes
                 unparsed_columns.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
@@ -141,52 +146,54 @@ def _parse_context(raw: RawColumn, format: Format) -> Column:
 
 
 def _infer_type(
-    raw: RawColumn, format: Format, values: Values | None, is_time: bool, is_outcome: bool
-) -> Finding:
+    raw: RawColumn, format: Format, values: ValueCounts | None, is_time: bool, is_outcome: bool
+) -> InferredType:
     """Infers one type for a column that may be text in one file and typed in another."""
     if raw.problem:
-        return Finding(None, raw.problem)
+        return InferredType(None, raw.problem)
     typed = [_infer_from_typed(raw, part) for part in raw.typed]
     if values is not None:
         typed.insert(
             0, _infer_from_text(raw, _parse_context(raw, format), values, is_time, is_outcome)
         )
     if not typed:
-        return Finding(None, NO_VALUES)
+        return InferredType(None, NO_VALUES)
     types = {finding.dtype for finding in typed}
     if types == {"int", "float"}:
         return replace(typed[0], dtype="float")
     if len(types) > 1 or (raw.has_numbers and types == {"str"}):
-        return Finding(None, "it mixes types. Use one type in all rows and files.")
+        return InferredType(None, "it mixes types. Use one type in all rows and files.")
     return typed[0]
 
 
-def _infer_from_typed(raw: RawColumn, values: pa.Array) -> Finding:
+def _infer_from_typed(raw: RawColumn, values: pa.Array) -> InferredType:
     dtype, reason = natural_type(values.type)
     if dtype and dtype.startswith("map"):
-        return Finding(None, "init does not support maps. Give each key its own column.")
+        return InferredType(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
-        return Finding(
+        return InferredType(
             None, "it contains lists of objects. Store the objects as rows in a separate file."
         )
     if pa.types.is_duration(values.type):
-        return Finding(None, "it contains durations. Store them as numbers, such as seconds.")
+        return InferredType(None, "it contains durations. Store them as numbers, such as seconds.")
     if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
-        return Finding(None, "it contains integers of 2^63 or more. Store them as text or floats.")
+        return InferredType(
+            None, "it contains integers of 2^63 or more. Store them as text or floats."
+        )
     if pa.types.is_float64(values.type) and are_whole(values):
         # pandas stores whole numbers as floats as soon as one is missing.
         has_gaps = values.null_count or values.is_nan().true_count
         dtype = "int" if has_gaps or is_named_like_an_id(raw.name) else dtype
-    return Finding(dtype, "" if dtype else reason)
+    return InferredType(dtype, "" if dtype else reason)
 
 
 def _infer_from_text(
-    raw: RawColumn, column: Column, values: Values, is_time: bool, is_outcome: bool
-) -> Finding:
+    raw: RawColumn, column: Column, values: ValueCounts, is_time: bool, is_outcome: bool
+) -> InferredType:
     if not len(values.texts):
-        return Finding(None, NO_VALUES)
+        return InferredType(None, NO_VALUES)
     finding = None
-    if is_like_dates(values):
+    if looks_like_dates(values):
         finding = as_times(raw, column, values, is_required=is_time)
     elif not raw.is_text:
         finding = as_numbers(raw, column, values)
@@ -200,7 +207,7 @@ def _infer_from_text(
     if is_time:
         return as_times(raw, column, values, is_required=True)
     if not raw.is_text and _plain_type(column, raw.texts()) == "bool":
-        return Finding("bool")
+        return InferredType("bool")
     labels = as_labels(raw, is_outcome=is_outcome)
     if labels.read_as and not raw.is_text:
         dtype = _plain_type(column, replace_values(raw.texts(), labels.read_as))
@@ -215,9 +222,9 @@ def _plain_type(column: Column, texts: pa.Array) -> str | None:
     return natural_type(inference.type)[0]
 
 
-def _as_times(
-    raw: RawColumn, format: Format, finding: Finding, *, is_required: bool
-) -> Finding | None:
+def _parse_numeric_times(
+    raw: RawColumn, format: Format, finding: InferredType, *, is_required: bool
+) -> InferredType | None:
     """Parses a numeric column as timestamps. If ``is_required``, failure raises BadInput."""
     if finding.unit or finding.dtype is None:
         return None
@@ -230,7 +237,7 @@ def _as_times(
         return None
     times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
     if times is None:
-        times = _times_with_gaps(raw, column, numbers, is_required=is_required)
+        times = _parse_times_leniently(raw, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
         hint = "If they are Unix timestamps, specify the unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _MIN_EPOCH_SECONDS:
@@ -246,22 +253,22 @@ def _as_times(
     return times
 
 
-def _times_with_gaps(
+def _parse_times_leniently(
     raw: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
-) -> Finding | None:
+) -> InferredType | None:
     """Parses numbers as timestamps, tolerating placeholders and a few invalid values."""
     is_placeholder = are_placeholders(numbers)
     if not len(real_values := numbers.filter(pc.invert(is_placeholder)).drop_null()):
         return None
     is_invalid = pc.is_in(numbers, invalid_time_numbers(real_values))
     is_unusable = pc.or_(is_placeholder, is_invalid)
-    if not is_unusable.true_count or is_invalid.true_count > RARE * len(numbers):
+    if not is_unusable.true_count or is_invalid.true_count > RARE_FRACTION * len(numbers):
         return None
     valid = numbers.filter(pc.invert(is_unusable))
     times = numbers_as_times(raw.name, column, valid, is_required=is_required)
     if times is None or times.dtype is None:
         # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
-        return times if is_unusable.true_count <= RARE * len(numbers) else None
+        return times if is_unusable.true_count <= RARE_FRACTION * len(numbers) else None
     if raw.typed:  # a source's read_as= only applies to text
         raise BadInput(
             f"{raw.files[0].name}: column {raw.name} mixes timestamps such as "

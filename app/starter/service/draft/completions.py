@@ -17,7 +17,9 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
-_PLANNED = re.compile(r"(^|_)(due|eta)(_|$)|expir|planned|sched|expect|estimat|promis|deadline")
+_PLANNED_TIME_PATTERN = re.compile(
+    r"(^|_)(due|eta)(_|$)|expir|planned|sched|expect|estimat|promis|deadline"
+)
 _MAX_EARLY_FRACTION, _STANDARD_ERRORS = 0.05, 3
 
 
@@ -25,7 +27,7 @@ def completion_times(table: Table, time: str) -> list[str]:
     """Returns the time columns, such as closed_at, that may mark a later row update."""
     starts, names = numbers(table.columns[time]), []
     for name, column in table.columns.items():
-        if column.dtype == "time" and not _PLANNED.search(name):
+        if column.dtype == "time" and not _PLANNED_TIME_PATTERN.search(name):
             delays = numbers(column) - starts
             if (delays > 0).any() and (delays <= -DAY).sum() <= _MAX_EARLY_FRACTION * column.known:
                 names.append(name)

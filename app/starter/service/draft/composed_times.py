@@ -19,19 +19,19 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import (
     COMBINATIONS,
     TimeParts,
+    build_time_parts,
     find_parts,
-    parts_of,
     unit_and_topic,
     with_time,
 )
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
 
-_ATTRIBUTE = re.compile(
+_ATTRIBUTE_NAME_PATTERN = re.compile(
     r"buil[td]|blt|birth|born|dob|model|found|establish|construct|manufact|remod|renov|vintage"
     r"|graduat|expir|since"
 )
-_EVENT = re.compile(
+_EVENT_NAME_PATTERN = re.compile(
     r"|sold|sales?|order|purchase|transaction|invoice|booking|arrival|visit|event|report(ing)?"
     r"|obs(ervation)?|survey|period|fiscal"
 )
@@ -56,7 +56,7 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
             "List the year first, then a quarter, a week, or month, day, hour and minute, as in "
             "--time year,month,day.",
         )
-    parts = parts_of(table, dict(zip(units, names, strict=True)))
+    parts = build_time_parts(table, dict(zip(units, names, strict=True)))
     if parts.values.known < 0.8 * table.rows:
         row = int(np.flatnonzero(np.isnan(numbers(parts.values)))[0])
         example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
@@ -144,7 +144,7 @@ def _find_candidate_parts(table: Table, label: str) -> list[TimeParts]:
     candidates = [
         parts
         for parts in find_parts(table, [name for name in table.columns if name != label])
-        if parts.values.distinct > 1 and not _ATTRIBUTE.search(parts.topic)
+        if parts.values.distinct > 1 and not _ATTRIBUTE_NAME_PATTERN.search(parts.topic)
     ]
     return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct))
 
@@ -156,7 +156,7 @@ def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
     """
     times = parts.values
     is_usable = times.distinct >= _MIN_TIMES and times.times.max() <= SystemClock().now()
-    if not (is_usable and table.is_complete and _EVENT.fullmatch(parts.topic)):
+    if not (is_usable and table.is_complete and _EVENT_NAME_PATTERN.fullmatch(parts.topic)):
         return False
     year, *others = parts.columns.values()
     # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.future_times import is_plausible
 from tondo.app.starter.service.draft.measures import Ints, Mask, is_number, matching_rows, numbers
 from tondo.app.starter.service.draft.periods import labeled_times
 from tondo.app.starter.service.draft.preparing import columns_of
-from tondo.app.starter.service.draft.sentinels import real_times
+from tondo.app.starter.service.draft.sentinels import drop_placeholder_times
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
 from tondo.app.starter.service.draft.views import Facts
@@ -33,7 +33,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
     main, time = choices.main, choices.time
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
-    predictions = real_times(predictions)
+    predictions = drop_placeholder_times(predictions)
     yield from _gap_notes(main, time, predictions)
     ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
     past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
@@ -56,7 +56,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
 
 def _gap_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     """Warns if a table starts late, ends early or has an unusually long gap."""
-    times = np.unique(real_times(table.columns[time].times))
+    times = np.unique(drop_placeholder_times(table.columns[time].times))
     if len(times) < 2:
         return
     gaps = np.diff(times)

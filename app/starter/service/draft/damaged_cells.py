@@ -8,15 +8,19 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding
+from tondo.app.starter.service.draft.findings import (
+    MIN_PARSED_FRACTION,
+    RARE_FRACTION,
+    InferredType,
+)
 from tondo.app.starter.service.draft.key_names import may_be_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 
 LARGEST_NUMBER = float(np.finfo(np.float32).max)
 """The largest value that models can handle, since they use 32-bit floats."""
-SCIENTIFIC = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
-ROUNDED = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
+SCIENTIFIC_PATTERN = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
+ROUNDED_PATTERN = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
 """Matches a long number that a spreadsheet has rounded to scientific notation."""
 REEXPORT_HINT = "Export the column again as text, with all its digits."
 
@@ -30,11 +34,11 @@ def describe_first_match(raw: RawColumn, pattern: str) -> str:
     return ""
 
 
-def damaged_code_notes(raw: RawColumn, finding: Finding) -> Iterator[str]:
+def damaged_code_notes(raw: RawColumn, finding: InferredType) -> Iterator[str]:
     """Warns about codes that were rounded or have two forms, such as 000142 and 142."""
     if finding.dtype != "str" or not raw.parts:
         return
-    if cell := describe_first_match(raw, ROUNDED):
+    if cell := describe_first_match(raw, ROUNDED_PATTERN):
         yield (
             f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
             f"different ids may be merged, and joins on it may fail. {REEXPORT_HINT}"
@@ -44,7 +48,9 @@ def damaged_code_notes(raw: RawColumn, finding: Finding) -> Iterator[str]:
     unpadded = pc.replace_substring_regex(texts, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
     yield from _variant_notes(raw, texts, unpadded, min_pairs=1)
     if is_named_like_an_id(raw.name):  # a few random ids differ only in case by chance
-        yield from _variant_notes(raw, texts, pc.utf8_lower(texts), max(1, RARE * len(texts)))
+        yield from _variant_notes(
+            raw, texts, pc.utf8_lower(texts), max(1, RARE_FRACTION * len(texts))
+        )
 
 
 def _variant_notes(
@@ -89,7 +95,7 @@ def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
         if pa.types.is_floating(values.type) and may_be_id_name(name):
             floats = values.to_numpy()
             fractions = np.flatnonzero(np.floor(floats) < floats)
-            if 0 < len(fractions) <= (1 - MOSTLY) * (len(values) - values.null_count):
+            if 0 < len(fractions) <= (1 - MIN_PARSED_FRACTION) * (len(values) - values.null_count):
                 yield (
                     f"Check: {file}, row {fractions[0] + 1}: {name} is {floats[fractions[0]]}, so "
                     "the column is read as a quantity, not as a join key. If it is an id, correct "

@@ -16,7 +16,7 @@ from tondo.app.starter.service.draft.key_names import row_name, subject
 from tondo.app.starter.service.draft.measures import is_unique
 from tondo.app.starter.service.draft.preparing import unused_name
 from tondo.app.starter.service.draft.reading_options import reading_options
-from tondo.app.starter.service.draft.source_text import WIDTH, literal, word
+from tondo.app.starter.service.draft.source_text import WIDTH, literal, to_feature_name
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.views import Facts, History
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
@@ -57,9 +57,9 @@ class DefinitionsFile:
         self._needs_margin = choices.ahead % DAY == 0 and follows_daylight_saving(
             choices.main, choices.time
         )
-        self.view_names = [self._view(view) for view in choices.views]
+        self.view_names = [self._define_view(view) for view in choices.views]
         parts = [f'{n} = f.Entity("{n}", {text})' for (text, _), n in self._entities.items()]
-        parts += [self._source(table, time) for table, time in choices.sources().values()]
+        parts += [self._define_source(table, time) for table, time in choices.sources().values()]
         parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
         members = [*self._members()]
         if request := _render_request_view(choices, name):
@@ -77,13 +77,17 @@ class DefinitionsFile:
     def _new_name(self, *candidates: str) -> str:
         """Reserves the first candidate name that is not a keyword or in use."""
         available_names = (
-            word(candidate) for candidate in candidates if word(candidate) not in self._taken
+            to_feature_name(candidate)
+            for candidate in candidates
+            if to_feature_name(candidate) not in self._taken
         )
-        name = next(available_names, "") or unused_name(word(candidates[-1]), self._taken)
+        name = next(available_names, "") or unused_name(
+            to_feature_name(candidates[-1]), self._taken
+        )
         self._taken.add(name)
         return name
 
-    def _entity(self, view: History | Facts) -> str:
+    def _define_entity(self, view: History | Facts) -> str:
         keys = [literal(key) for key in view.keys]
         types = [python_type(view.table.columns[key].dtype) for key in view.keys]
         if len(keys) > 1:
@@ -95,7 +99,7 @@ class DefinitionsFile:
             self._entities[text, topic] = self._new_name(topic, f"{topic}_entity")
         return self._entities[text, topic]
 
-    def _source(self, table: Table, time: str) -> str:
+    def _define_source(self, table: Table, time: str) -> str:
         lines = [f'"{table.name}"', f'table="lake.{table.name}"']
         lines += [f"event_time={literal(time)}"] if time else []
         lines += reading_options(table)
@@ -109,7 +113,7 @@ class DefinitionsFile:
         columns = "".join(f"        {line}\n" for line in schema)
         return f"{self._sources[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
 
-    def _view(self, view: History | Facts) -> str:
+    def _define_view(self, view: History | Facts) -> str:
         """Defines a feature view, or reuses an identical view, and returns its name."""
         has_daily_windows = (
             self._needs_margin
@@ -127,7 +131,10 @@ class DefinitionsFile:
             features = _linked_history_features(
                 view, margin, is_predicted_once=is_unique(self._choices.main, view.columns)
             )
-        head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
+        head = (
+            f"    entity={self._define_entity(view)},\n    "
+            f"source={self._sources[view.table.name]},\n"
+        )
         if has_daily_windows and isinstance(view, History):
             head += f"    hop={_render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
@@ -158,15 +165,15 @@ class DefinitionsFile:
 
 def _entity_name(keys: Sequence[str], table: Table) -> str:
     """Derives an entity name from its keys, such as ``customer`` from ``customer_id``."""
-    return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
+    return "_".join(to_feature_name(subject(key) or row_name(table.name)) for key in keys)
 
 
 def count_name(history: History) -> str:
     """Returns the name of a history's event count feature."""
-    return f"count{_period(history)[0]}"
+    return f"count{_render_period(history)[0]}"
 
 
-def _period(history: History, margin: str = "") -> tuple[str, str]:
+def _render_period(history: History, margin: str = "") -> tuple[str, str]:
     """Returns the feature name suffix and the ``.over()`` call for a history's window."""
     return _window_parts(history.windows[0], margin) if history.windows else ("", "")
 
@@ -178,17 +185,17 @@ def _window_parts(window: int, margin: str) -> tuple[str, str]:
 def _main_history_features(
     history: History, margin: str, *, is_forecast: bool
 ) -> Iterator[Feature]:
-    length, over = _period(history, margin)
+    length, over = _render_period(history, margin)
     yield count_name(history), f"f.count(){over}"
     for name in history.numbers:
-        yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
+        yield f"{name}_mean{length}", f"f.mean({_render_column(name)}){over}"
         if is_forecast:
-            yield f"{name}_last", f"f.last({_column(name)})"
+            yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_column(name)} == {literal(value)}"
+            condition = f"{_render_column(name)} == {literal(value)}"
             yield f"{name}_{value}_share{length}", f"f.mean({condition}){over}"
-        yield f"{name}_last", f"f.last({_column(name)})"
+        yield f"{name}_last", f"f.last({_render_column(name)})"
 
 
 def _linked_history_features(
@@ -203,33 +210,33 @@ def _linked_history_features(
         yield f"count{length}", f"f.count(){over}"
     if is_predicted_once or not history.windows:
         yield "count", "f.count()"
-    length, over = _period(history, margin)
+    length, over = _render_period(history, margin)
     if over:
         yield from _days_since(history.time, f"last_{history.time}")
     for name in history.numbers:
         if over:
-            yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
-        yield f"{name}_mean", f"f.mean({_column(name)})"
+            yield f"{name}_mean{length}", f"f.mean({_render_column(name)}){over}"
+        yield f"{name}_mean", f"f.mean({_render_column(name)})"
         if history.table.columns[name].dtype != "bool":
-            yield f"{name}_sum{length}", f"f.sum({_column(name)}){over}"
-        yield f"{name}_last", f"f.last({_column(name)})"
+            yield f"{name}_sum{length}", f"f.sum({_render_column(name)}){over}"
+        yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_column(name)} == {literal(value)}"
+            condition = f"{_render_column(name)} == {literal(value)}"
             yield f"{name}_{value}_count{length}", f"f.count().where({condition}){over}"
             yield f"{name}_{value}_share", f"f.mean({condition})"
-        yield f"{name}_last", f"f.last({_column(name)})"
+        yield f"{name}_last", f"f.last({_render_column(name)})"
 
 
 def _facts(facts: Facts) -> Iterator[Feature]:
     if not facts.features:
-        yield "is_listed", f"f.last({_column(facts.keys[0])}.is_not_null())"
+        yield "is_listed", f"f.last({_render_column(facts.keys[0])}.is_not_null())"
     has_versions = bool(facts.time) and not is_unique(facts.table, facts.keys)
     for name in facts.features:
         column = facts.table.columns[name]
-        feature, value = name, _value(name, facts.categories)
+        feature, value = name, _render_value(name, facts.categories)
         if column.dtype.startswith("list"):
-            feature, value = f"{name}_length", f"{_column(name)}.length()"
+            feature, value = f"{name}_length", f"{_render_column(name)}.length()"
         if has_versions and column.values.null_count:
             yield from _current_value(feature, value)
         else:
@@ -243,19 +250,19 @@ def _current_value(name: str, value: str) -> Iterator[Feature]:
 
     ``last`` alone would skip a null and return the value from an expired version.
     """
-    latest, is_set = word(f"{name}_last_set"), word(f"{name}_is_set")
+    latest, is_set = to_feature_name(f"{name}_last_set"), to_feature_name(f"{name}_is_set")
     yield latest, f"f.last({value})"
     yield is_set, f"f.last({value}.is_not_null())"
     yield name, f'f.when(f.ref("{is_set}")).then(f.ref("{latest}")).otherwise(None)'
 
 
 def _days_since(time: str, name: str) -> Iterator[Feature]:
-    yield name, f"f.last({_column(time)})"
+    yield name, f"f.last({_render_column(time)})"
     yield _age_feature(name)
 
 
 def _age_feature(name: str) -> Feature:
-    return f"days_since_{name}", f'(f.query_time() - f.ref("{word(name)}")) / f.days(1)'
+    return f"days_since_{name}", f'(f.query_time() - f.ref("{to_feature_name(name)}")) / f.days(1)'
 
 
 def _render_request_view(choices: Choices, name: str) -> str:
@@ -285,11 +292,14 @@ def request_features(choices: Choices) -> Iterator[Feature]:
     for name in choices.inputs:
         column = choices.main.columns[name]
         if column.dtype == "time":
-            yield f"days_since_{word(name)}", f"(f.query_time() - {_column(name)}) / f.days(1)"
+            yield (
+                f"days_since_{to_feature_name(name)}",
+                f"(f.query_time() - {_render_column(name)}) / f.days(1)",
+            )
         elif column.dtype.startswith("list"):
-            yield f"{word(name)}_length", f"{_column(name)}.length()"
+            yield f"{to_feature_name(name)}_length", f"{_render_column(name)}.length()"
         else:
-            yield word(name), _value(name, choices.categories)
+            yield to_feature_name(name), _render_value(name, choices.categories)
 
 
 def _render_service(name: str, members: Sequence[str], lag: str) -> str:
@@ -302,20 +312,20 @@ def _render_service(name: str, members: Sequence[str], lag: str) -> str:
     return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{lag_line})'
 
 
-def _column(name: str) -> str:
+def _render_column(name: str) -> str:
     return f"f.col({literal(name)})"
 
 
-def _value(name: str, categories: Sequence[str]) -> str:
+def _render_value(name: str, categories: Sequence[str]) -> str:
     """Returns a column's expression, casting numeric ids to strings to make them categorical."""
-    return f"{_column(name)}.cast(str)" if name in categories else _column(name)
+    return f"{_render_column(name)}.cast(str)" if name in categories else _render_column(name)
 
 
 def _format_entries(features: Iterable[Feature]) -> str:
     """Formats features as dict entries, numbering any duplicate names."""
     expressions: dict[str, str] = {}
     for name, expression in features:
-        expressions[unused_name(word(name), expressions)] = expression
+        expressions[unused_name(to_feature_name(name), expressions)] = expression
     return "".join(_format_entry(name, expression) for name, expression in expressions.items())
 
 

@@ -55,7 +55,7 @@ def require_key(
         )
 
 
-def require_kept(
+def require_kept_columns(
     guidance: Guidance,
     inputs: Collection[ColumnName],
     views: Sequence[History | Facts],

@@ -44,7 +44,7 @@ class EndRowLeakDetector:
     def reason(self, column: Column) -> str:
         """Returns the reason why a column seems to copy one row's outcome, or ""."""
         for name, (ends, others) in self._ends.items():
-            if self._evidence(ends) < _MIN_ROWS:
+            if self._effective_sample_size(ends) < _MIN_ROWS:
                 continue
             variance = self._explained_variance(column, ends)
             if (
@@ -58,7 +58,7 @@ class EndRowLeakDetector:
     def warning(self, column: Column) -> str:
         """Warns if a column predicts each entity's last row far better than earlier rows."""
         last, earlier = self._ends["last"]
-        rows = min(self._evidence(last), self._evidence(earlier))
+        rows = min(self._effective_sample_size(last), self._effective_sample_size(earlier))
         if rows < _MIN_ROWS:
             return ""
         last_score, earlier_score = (
@@ -76,7 +76,7 @@ class EndRowLeakDetector:
     def _explained_variance(self, column: Column, rows: Ints) -> float:
         return explained_variance(numbers(column)[rows], self._outcomes[rows])
 
-    def _evidence(self, rows: Ints) -> int:
+    def _effective_sample_size(self, rows: Ints) -> int:
         """Returns the effective sample size, which is lower for imbalanced outcomes."""
         counts = np.unique(numbers(self._outcome.column)[rows], return_counts=True)[1]
         return min(len(rows), 4 * (len(rows) - int(counts.max(initial=0))))

@@ -23,16 +23,18 @@ _MAX_EVENT_SPREAD = 60 * DAY
 """The maximum gap between an event's timestamps. Older ones are entity attributes."""
 _NEARLY_ALL = 0.98
 _SAMPLE_SIZE = 20_000
-_BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
-_DEATH = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
-_UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
-_END = re.compile(
+_BIRTH_PATTERN = re.compile(r"birth|(^|_)(dob|born)(_|$)")
+_DEATH_PATTERN = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
+_UPDATE_PATTERN = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
+_END_PATTERN = re.compile(
     r"(^|_)(to|until|thru|through|end|ended|last|due)(_|$)|^valid(to|until)$|^enddate$"
     r"|expir|close|resol|finish|complet|cancel|churn|discharg|deliver|return|refund"
 )
-_LATEST = re.compile(r"(^|_)(last|latest|newest|recent)")
-_CREATION = re.compile(r"creat|sign|regist|join|open|start|since|enrol|added|hire|launch|list")
-_VALIDITY = re.compile(r"valid(?!at)|effective")
+_LATEST_PATTERN = re.compile(r"(^|_)(last|latest|newest|recent)")
+_CREATION_PATTERN = re.compile(
+    r"creat|sign|regist|join|open|start|since|enrol|added|hire|launch|list"
+)
+_VALIDITY_PATTERN = re.compile(r"valid(?!at)|effective")
 
 
 def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
@@ -45,11 +47,11 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
         column
         for name, column in table.columns.items()
         if column.dtype == "time" and column.known >= known * table.rows > 0
-        if not _BIRTH.search(name) and column.distinct > 1
-        if not (_DEATH.search(name) and column.known < _NEARLY_ALL * table.rows)
+        if not _BIRTH_PATTERN.search(name) and column.distinct > 1
+        if not (_DEATH_PATTERN.search(name) and column.known < _NEARLY_ALL * table.rows)
     ]
     times = [column for column in times if not is_update_time(column.name)] or times
-    times = [column for column in times if not _END.search(column.name)] or times
+    times = [column for column in times if not _END_PATTERN.search(column.name)] or times
     times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
     times = [c for c in times if not any(is_period_of(c, other) for other in times)]
     medians = {column.name: float(np.median(column.times)) for column in times}
@@ -77,34 +79,34 @@ def is_period_of(column: Column, time: Column) -> bool:
 
 def is_update_time(name: str) -> bool:
     """Checks whether a name suggests a last-modified time rather than an event time."""
-    return bool(_UPDATE.search(name))
+    return bool(_UPDATE_PATTERN.search(name))
 
 
 def is_latest(name: str) -> bool:
     """Checks whether a column name suggests a most-recent value, such as ``last_order_at``."""
-    return bool(_LATEST.search(name))
+    return bool(_LATEST_PATTERN.search(name))
 
 
 def is_creation_time(name: str) -> bool:
     """Checks whether a name suggests a creation time, such as ``signed_up_at``."""
-    return bool(_CREATION.search(name))
+    return bool(_CREATION_PATTERN.search(name))
 
 
 def is_validity_time(name: str) -> bool:
     """Checks whether a name suggests a validity period, such as ``effective_from``."""
-    return bool(_VALIDITY.search(name))
+    return bool(_VALIDITY_PATTERN.search(name))
 
 
 def is_end_of_validity(name: str) -> bool:
     """Checks whether a name suggests the end of validity, such as ``valid_to``."""
-    return bool(_VALIDITY.search(name) and _END.search(name))
+    return bool(_VALIDITY_PATTERN.search(name) and _END_PATTERN.search(name))
 
 
 def late_time_reason(name: str, time: str) -> str:
     """Returns the reason for omitting a time column that often follows the event time."""
     hint = (
         ". If it contains two-digit years, expand them to four digits"
-        if _BIRTH.search(name)
+        if _BIRTH_PATTERN.search(name)
         else ""
     )
     return f"it is often later than {time}{hint}"
@@ -138,7 +140,7 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
             continue
         if is_end_of_validity(start.name):
             continue
-        is_named = _VALIDITY.search(start.name) and _END.search(end.name)
+        is_named = _VALIDITY_PATTERN.search(start.name) and _END_PATTERN.search(end.name)
         if not is_named and count_groups(codes) == table.rows:
             continue
         starts, ends = numbers(start), numbers(end)

@@ -11,9 +11,9 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.findings import MOSTLY, Values
+from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, ValueCounts
 from tondo.app.starter.service.draft.raw_columns import RawColumn
-from tondo.app.starter.service.draft.time_columns import readings
+from tondo.app.starter.service.draft.time_columns import parse_in_each_order
 from tondo.features.durations import DAY
 from tondo.features.reading.column import Column
 from tondo.features.reading.spelled_dates import month_number
@@ -42,7 +42,7 @@ def date_order_notes(
     files = [dates for raw, column in columns for dates in _parse_dates_by_file(raw, column)]
     proven = [dates for dates in files if set(dates.by_order) == {order}]
     verified_paths = {dates.path for dates in proven}
-    verified_paths |= {dates.path for dates in files if _fits_name(dates, order)}
+    verified_paths |= {dates.path for dates in files if _matches_file_name(dates, order)}
     ambiguous_paths = []
     for dates in (dates for dates in files if dates.path not in verified_paths):
         peers = [
@@ -70,8 +70,8 @@ def _parse_dates_by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]
     for part in raw.parts:
         texts.setdefault(part.path, []).append(part.texts)
     for path, parts in texts.items() if len(raw.files) > 1 else ():
-        values = Values.of(pa.concat_arrays(parts))
-        if by_order := readings(column, values):
+        values = ValueCounts.of(pa.concat_arrays(parts))
+        if by_order := parse_in_each_order(column, values):
             yield _FileDates(path, raw.name, by_order)
 
 
@@ -88,7 +88,7 @@ def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> st
         is_too_long = usual_span is not None and np.ptp(current_times) > _MAX_SPAN_RATIO * max(
             usual_span, int(np.ptp(times)), DAY
         )
-        if _fits_name(dates, other):
+        if _matches_file_name(dates, other):
             reason = "which matches the file name"
         elif is_too_long:
             reason = "which better matches the time span of the other files"
@@ -106,13 +106,13 @@ def _format_date_range(times: Times) -> str:
     return str(first) if first == last else f"{first} to {last}"
 
 
-def _fits_name(dates: _FileDates, order: str) -> bool:
+def _matches_file_name(dates: _FileDates, order: str) -> bool:
     """Checks whether most dates fall in the month given in the file name."""
     month = _parse_month(dates.path.name) or _parse_month("/".join(dates.path.parts[-3:]))
     if month is None or order not in dates.by_order:
         return False
     months = dates.by_order[order].astype("datetime64[us]").astype("datetime64[M]").astype(int)
-    return bool((months % 12 + 1 == month).mean() >= MOSTLY)
+    return bool((months % 12 + 1 == month).mean() >= MIN_PARSED_FRACTION)
 
 
 def _parse_month(name: str) -> int | None:

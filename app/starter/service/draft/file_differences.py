@@ -9,7 +9,7 @@ from contextlib import suppress
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.findings import Finding
+from tondo.app.starter.service.draft.findings import InferredType
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 
 _SAMPLE_SIZE = 1_000
@@ -48,7 +48,7 @@ def require_same_decimal_separator(raw: RawColumn) -> None:
         )
 
 
-def spelling_notes(raw: RawColumn, finding: Finding, zone: str) -> Iterator[str]:
+def spelling_notes(raw: RawColumn, finding: InferredType, zone: str) -> Iterator[str]:
     """Warns if only some files include a column's unit or time zone."""
     if len(raw.files) < 2 or not (finding.unit or finding.dtype == "time"):
         return

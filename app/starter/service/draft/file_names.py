@@ -15,19 +15,21 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.features.reading.files import is_partition
 from tondo.features.reading.spelled_dates import is_month
 
-_PIECE = re.compile(r"(?<![a-z])(part|chunk|batch|shard|page)[ _-]?\d")
-_PERIOD = re.compile(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|week|month)[ _-]?\d")
+_CHUNK_NAME_PATTERN = re.compile(r"(?<![a-z])(part|chunk|batch|shard|page)[ _-]?\d")
+_PERIOD_PATTERN = re.compile(
+    r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|week|month)[ _-]?\d"
+)
 
 
 def file_name_notes(table: Table) -> Iterator[str]:
     """Warns if file names contain data, such as a period or region, that is not in a column."""
     names = _relative_names(table.files)
-    if len(set(names)) < 2 or all(map(_PIECE.search, names)):
+    if len(set(names)) < 2 or all(map(_CHUNK_NAME_PATTERN.search, names)):
         return
     words = [re.findall(r"\d+|[^\W\d_]+", name) for name in names]
     shared = set(words[0]).intersection(*words)
     values = {"".join(word for word in each if word not in shared) for each in words}
-    is_period = all(map(_PERIOD.search, names)) or all(any(map(is_month, w)) for w in words)
+    is_period = all(map(_PERIOD_PATTERN.search, names)) or all(any(map(is_month, w)) for w in words)
     has_text = any(re.search(r"[^\W\d_]{3}", value) and not is_month(value) for value in values)
     if is_period and not has_text and event_time(table):
         return

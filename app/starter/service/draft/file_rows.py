@@ -117,7 +117,7 @@ class FileRows:
         for other in (each for each in self.compared if each != name and len(rows)):
             codes = self.codes([other])
             match_rate = float((codes[rows] == codes[successors[rows]]).mean())
-            if chance_corrected(match_rate, self.chance([other])) > _MIN_AGREEMENT:
+            if correct_for_chance(match_rate, self.chance([other])) > _MIN_AGREEMENT:
                 return True
         return False
 
@@ -136,6 +136,6 @@ class FileRows:
         return combine_codes(self.codes(names), self.files)
 
 
-def chance_corrected(match_rate: float, chance: float) -> float:
+def correct_for_chance(match_rate: float, chance: float) -> float:
     """Returns chance-corrected agreement: 0 at chance level and 1 if all values match."""
     return (match_rate - chance) / (1 - chance) if chance < 1 else 0.0

@@ -15,9 +15,9 @@ from tondo.features.reading.column import BadColumn
 from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
 from tondo.features.values.dtypes import DType
 
-MOSTLY = 0.8
+MIN_PARSED_FRACTION = 0.8
 """If this fraction of a column parses as numbers or dates, the other values are suspect."""
-RARE = 0.02
+RARE_FRACTION = 0.02
 """The maximum fraction of rows in which unusual values are treated as mistakes."""
 NO_VALUES = "it has no values"
 _MAX_MISTAKES = 8
@@ -34,7 +34,7 @@ _NULL_MARKERS = pa.array(
 
 
 @dataclass(slots=True)
-class Finding:
+class InferredType:
     """A column's inferred type and the source options needed to read it.
 
     ``notes`` are messages for the user. If inference failed, ``dtype`` is None and ``why`` is the
@@ -72,7 +72,7 @@ def format_examples(texts: list[str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Values:
+class ValueCounts:
     """A column's distinct strings and their counts, excluding ``placeholders``.
 
     Standard null markers such as NA appear in neither ``texts`` nor ``placeholders``.
@@ -83,7 +83,7 @@ class Values:
     placeholders: list[str]
 
     @classmethod
-    def of(cls, texts: pa.Array) -> Values:
+    def of(cls, texts: pa.Array) -> ValueCounts:
         """Builds the value counts for a string column."""
         distinct, counts = texts.drop_null().value_counts().flatten()
         trimmed = pc.utf8_trim_whitespace(distinct)
@@ -120,7 +120,7 @@ class Values:
     def find_invalid(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
         """Returns the first strings that ``parse`` rejects, and whether they are rare."""
         errors: dict[str, BadColumn] = {}
-        max_bad_rows = max(2, RARE * self.rows) if self.rows >= _MIN_ROWS else 0
+        max_bad_rows = max(2, RARE_FRACTION * self.rows) if self.rows >= _MIN_ROWS else 0
         while len(errors) <= _MAX_MISTAKES and self.count_rows_with(errors) <= max_bad_rows:
             texts = self.without(errors)
             try:

@@ -23,7 +23,7 @@ _ROUNDING_TOLERANCE = 0.015
 """The error attributable to rounding, as a fraction of the outcome's spread."""
 _MAX_VIOLATION_FRACTION = 0.01
 """The maximum fraction of a class's rows that may violate a rule."""
-_MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
+_MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _MAX_CURVE_FIT_ERROR = 200, 4, 0.005
 _MAX_CLASSES, _MAX_CONDITIONS, _MAX_LOOKUPS = 6, 3, 25
 
 
@@ -76,18 +76,19 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
         selected_terms = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
         if (
             not selected_terms
-            or _curve_misfit([terms[name] for name in selected_terms], outcome) > _CURVE_MISFIT
+            or _curve_fit_error([terms[name] for name in selected_terms], outcome)
+            > _MAX_CURVE_FIT_ERROR
         ):
             continue
         while len(selected_terms) > 1:
             fit_errors = {
-                name: _curve_misfit(
+                name: _curve_fit_error(
                     [terms[each] for each in selected_terms if each != name], outcome
                 )
                 for name in selected_terms
             }
             weakest_term = min(fit_errors, key=lambda name: fit_errors[name])
-            if fit_errors[weakest_term] > _CURVE_MISFIT:
+            if fit_errors[weakest_term] > _MAX_CURVE_FIT_ERROR:
                 break
             selected_terms.remove(weakest_term)
         if len(selected_terms) <= _MAX_CURVE_COLUMNS:
@@ -95,7 +96,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
     return []
 
 
-def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
+def _curve_fit_error(terms: Sequence[Floats], target: Floats) -> float:
     """Returns the fraction of held-out variance that a cubic fit leaves unexplained."""
     factors = _design_matrix(terms).T
     products = itertools.combinations_with_replacement(factors, 3)

@@ -10,7 +10,7 @@ from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.ids import has_whole_numbers
 from tondo.app.starter.service.draft.tables import Column, Table
 
-Ask = Callable[[str, Sequence[str]], str]
+PromptCallback = Callable[[str, Sequence[str]], str]
 """A callback that prompts the user to pick a choice. Returns "" without a terminal."""
 ColumnName = tuple[str, str]
 """A table name and a column name."""
@@ -45,7 +45,7 @@ class Guidance:
     links: tuple[tuple[ColumnName, ColumnName], ...] = ()
     unlinked: frozenset[ColumnName] = frozenset()
     keep: frozenset[ColumnName] = frozenset()
-    ask: Ask = no_answer
+    ask: PromptCallback = no_answer
     answer: str = ""
     within: Mapping[ColumnName, str] = field(default_factory=dict)
     ids: frozenset[ColumnName] = frozenset()
@@ -68,7 +68,7 @@ def read_guidance(
     key: Sequence[str],
     link: Sequence[str],
     keep: Sequence[str],
-    ask: Ask,
+    ask: PromptCallback,
 ) -> Guidance:
     """Resolves command-line options to columns. Raises BadInput for invalid options."""
     main = next(table for table in tables if table.name == predicted[0])

@@ -37,8 +37,8 @@ _UNITS = {
     "q|quarters?": 92 * DAY,
     "y|yrs?|years?": 365.25 * DAY,
 }
-_FORWARD = "next|within|following|coming|future|forward|fwd|ahead|after|later|in"
-_BACKWARD = re.compile(r"(^|_)(last|past|prev|previous|prior|trailing|ago|per)(_|\d|$)")
+_FUTURE_WORDS = "next|within|following|coming|future|forward|fwd|ahead|after|later|in"
+_PAST_WORDS_PATTERN = re.compile(r"(^|_)(last|past|prev|previous|prior|trailing|ago|per)(_|\d|$)")
 _MIN_CORRELATION, _MIN_DECAY = 0.45, 0.35
 """The minimum autocorrelation and decay that indicate overlapping label windows."""
 _MAX_TIME_EFFECT = 0.15
@@ -58,9 +58,9 @@ class Separation:
 def horizon_from_name(table: Table, time: str, label: str) -> int:
     """Returns the horizon (µs) implied by a label like ``default_next_12m``, or 0."""
     name = label.casefold()
-    if _BACKWARD.search(name):
+    if _PAST_WORDS_PATTERN.search(name):
         return 0
-    is_forward = re.search(rf"(^|_)({_FORWARD})(_|\d|$)", name)
+    is_forward = re.search(rf"(^|_)({_FUTURE_WORDS})(_|\d|$)", name)
     for spellings, unit in _UNITS.items():
         match = re.search(rf"(?:(\d+)_?|(?:^|_)(?:next|following)_)({spellings})(_|$)", name)
         if not match or (match[2] == "m" and not is_forward):  # as in temperature_2m

@@ -9,7 +9,7 @@ from functools import cached_property
 import numpy as np
 
 from tondo.app.starter.service.draft.event_times import event_time
-from tondo.app.starter.service.draft.file_rows import chance_corrected
+from tondo.app.starter.service.draft.file_rows import correct_for_chance
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.measures import (
     Ints,
@@ -26,7 +26,7 @@ from tondo.app.starter.service.draft.measures import (
 )
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_MIN_EVIDENCE, _MIN_PAIRS, _SAMPLE, _MAX_COLUMNS = 10, 100, 30_000, 30
+_MIN_EVIDENCE, _MIN_PAIRS, _SAMPLE_SIZE, _MAX_COLUMNS = 10, 100, 30_000, 30
 _MIN_AGREEMENT, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
 
 
@@ -37,7 +37,7 @@ class IdScopes:
         self._table, self._key = table, as_key(table.columns[key])
         ids = group_codes([self._key.values])
         # A sample must have all rows of its ids.
-        is_sampled = ids % max(1, min(table.rows // _SAMPLE, count_groups(ids) // 100)) == 0
+        is_sampled = ids % max(1, min(table.rows // _SAMPLE_SIZE, count_groups(ids) // 100)) == 0
         self._rows = np.flatnonzero((ids >= 0) & (scopes >= 0) & is_sampled)
         self._ids, self._scopes = combine_codes(ids[self._rows]), scopes[self._rows]
         self._scoped_ids = combine_codes(self._ids, self._scopes)
@@ -56,7 +56,7 @@ class IdScopes:
         return expected >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected
 
     @cached_property
-    def agrees(self) -> bool:
+    def agrees_across_scopes(self) -> bool:
         """Whether rows with the same id in different scopes match in another column."""
         # Pairs in the order of the rows would be alike in any column by which those are sorted.
         a, b = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
@@ -73,7 +73,7 @@ class IdScopes:
             is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
             if (
                 is_informative
-                and chance_corrected((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
+                and correct_for_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
             ):
                 return True
             limit = max(_MIN_AGREEMENT, 3 / np.sqrt(len(a)))
@@ -95,7 +95,7 @@ class IdScopes:
             is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE
             if (
                 is_informative
-                and chance_corrected((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
+                and correct_for_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
             ):
                 names.append(column.name)
         return names

@@ -19,7 +19,7 @@ from tondo.app.starter.service.draft.tables import Column
 
 _MAX_RANKS = 30
 """A column like ``floor_number`` is treated as an id above this many distinct values."""
-_CATEGORIES = ((100, 5), (1_000, 20))
+_CATEGORY_LIMITS = ((100, 5), (1_000, 20))
 """Limits for a category: (maximum distinct values, minimum average rows per value)."""
 
 
@@ -66,4 +66,6 @@ def is_row_id(column: Column) -> bool:
 
 def is_category(column: Column) -> bool:
     """Checks whether an id has few enough values to be used as a categorical feature."""
-    return any(column.distinct <= min(limit, column.known // rows) for limit, rows in _CATEGORIES)
+    return any(
+        column.distinct <= min(limit, column.known // rows) for limit, rows in _CATEGORY_LIMITS
+    )

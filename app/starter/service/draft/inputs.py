@@ -104,8 +104,12 @@ def _find_leak_reason(
         return reason
     if has_same_nulls(column, evidence.outcome.column):
         return f"it is empty in nearly the same rows as {evidence.outcome.column.name}"
-    keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
-    return next((screening.computed_from_outcome([key]) for key in keys), "")
+    keys = (
+        key
+        for key, outcomes in groups.items()
+        if not is_id and outcomes.matches_group_labels(column)
+    )
+    return next((screening.label_aggregate_reason([key]) for key in keys), "")
 
 
 def _omission_reason(table: Table, column: Column, time: str) -> str:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-_IDS = ("uuid", "guid", "id", "key", "fk", "pk")
-_NUMBERS = ("number", "code", "num", "no", "nr", "nbr", "ref")
+_ID_SUFFIXES = ("uuid", "guid", "id", "key", "fk", "pk")
+_NUMBER_SUFFIXES = ("number", "code", "num", "no", "nr", "nbr", "ref")
 """Key suffixes that also occur in quantities, such as ``floor_number``."""
 _NOT_AN_ID = re.compile(
     r"(paid|valid|humid|liquid|fluid|solid|covid|acid|hybrid|lipid|rapid|oid|turbid|pyramid|squid"
     r"|morbid|[dtmn][ou][nrc]key|whiskey|^(grid|bid|mid|kid|aid|raid|lid|said|laid))$"
 )
-_CODES = frozenset(
+_CODE_NAMES = frozenset(
     {"sku", "zip", "zipcode", "postcode", "ean", "isbn", "upc", "mrn", "ssn", "phone"}
 )
 _PERSON_NOUNS = frozenset(
@@ -38,19 +38,19 @@ _ROW_NUMBERS = frozenset(
         "unnamed0",
     }
 )  # fmt: skip
-_IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "woman"}
+_IRREGULAR_PLURALS = {"people": "person", "children": "child", "men": "man", "women": "woman"}
 
 
 def singular(word: str) -> str:
     """Stems an English noun so that its singular and plural forms compare equal."""
-    word = _IRREGULAR.get(word, word)
+    word = _IRREGULAR_PLURALS.get(word, word)
     word = re.sub(r"(?<=.)(ies|ie)$", "y", word)
     return re.sub(r"(?<=..)(s|x|ch|sh)es?$|(?<=..[^su])s$", r"\1", word)
 
 
 def row_name(table: str) -> str:
     """Returns the singular form of a table name, such as ``company`` for ``companies``."""
-    name = re.sub(r"(?<=..)ies$", "y", _IRREGULAR.get(table, table))
+    name = re.sub(r"(?<=..)ies$", "y", _IRREGULAR_PLURALS.get(table, table))
     return re.sub(r"(?<=..)(ss|x|ch|sh)es$|(?<=..[^su])s$", r"\1", name)
 
 
@@ -63,7 +63,7 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
         return (*rest, words[-1]), mark
     if len(words) > 1 and len(words[0]) == 1 and all(_split("_".join(words[1:]))):  # o_custkey
         return _split("_".join(words[1:]))
-    if words[-1] in (*_IDS, *_NUMBERS):
+    if words[-1] in (*_ID_SUFFIXES, *_NUMBER_SUFFIXES):
         return tuple(words[:-1]), words[-1]
     if len(words) > 2 and words[0] in ("sk", "fk", "pk") and words[1] == "id":  # sk_id_loan
         return tuple(words[2:]), "id"
@@ -108,7 +108,7 @@ def has_role(name: str, target: str) -> bool:
 def is_id_name(name: str) -> bool:
     """Checks whether a name clearly denotes an identifier or a code."""
     name = name.removesuffix("_prefix")  # part of a code is a code
-    return _split(name)[1] in (*_IDS, "code") or name.split("_")[-1] in _CODES
+    return _split(name)[1] in (*_ID_SUFFIXES, "code") or name.split("_")[-1] in _CODE_NAMES
 
 
 def may_be_id_name(name: str) -> bool:

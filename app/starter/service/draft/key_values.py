@@ -11,8 +11,10 @@ from tondo.app.starter.service.draft.measures import group_agreement, is_number,
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_VALUE = re.compile(r"(?:(.*)_)?(?:value|val|result|reading|answer)(?:_?(?:num\w*|int|float))?")
-_ATTRIBUTE = re.compile(
+_VALUE_NAME_PATTERN = re.compile(
+    r"(?:(.*)_)?(?:value|val|result|reading|answer)(?:_?(?:num\w*|int|float))?"
+)
+_ATTRIBUTE_NAME_PATTERN = re.compile(
     r"(meta|meta_key|key|attr|attribute|variable|metric|measure|measurement|property|field"
     r"|param|parameter|setting|indicator|feature)(_?(name|key|id|code|type))?"
 )
@@ -25,16 +27,22 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
         name
         for name, column in table.columns.items()
         if column.is_key and name not in keys and 1 < column.distinct <= column.known / _MIN_ROWS
-        if not _VALUE.fullmatch(name)
+        if not _VALUE_NAME_PATTERN.fullmatch(name)
     ]
     for name, column in table.columns.items():
-        if not (match := _VALUE.fullmatch(name)) or screening.keeps(table.name, name):
+        if not (match := _VALUE_NAME_PATTERN.fullmatch(name)) or screening.keeps(table.name, name):
             continue
         label, topic = screening.label(table.name, name), match[1] or ""
         # An order_value is one quantity, whatever else its table has.
-        if topic not in ("", "num", "numeric", "int", "float") and not _ATTRIBUTE.fullmatch(topic):
+        if topic not in (
+            "",
+            "num",
+            "numeric",
+            "int",
+            "float",
+        ) and not _ATTRIBUTE_NAME_PATTERN.fullmatch(topic):
             continue
-        if attribute := next(filter(_ATTRIBUTE.fullmatch, attributes), ""):
+        if attribute := next(filter(_ATTRIBUTE_NAME_PATTERN.fullmatch, attributes), ""):
             reason = (
                 f"its meaning seems to differ for each {attribute}. Give each {attribute} its "
                 f"own column, or add --keep {label} to aggregate them together"

@@ -41,7 +41,7 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         if (is_entity and event_time(table)) or find_validity(table, [name]):
             continue  # the rows are versions
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
-        if scopes.is_shared and not scopes.agrees:
+        if scopes.is_shared and not scopes.agrees_across_scopes:
             yield (
                 f"Check: unrelated rows of {owner} have the same {name}, so joins on that column "
                 "match the wrong rows. If the numbering restarts, for example each year, add a "
@@ -50,7 +50,7 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
             )
 
 
-def distant_subject_notes(
+def linked_entity_notes(
     main: Table, outcome: Outcome, all_facts: Sequence[Facts], by: Sequence[str]
 ) -> Iterator[str]:
     """Warns about linked entities with correlated labels in both the training and test sets."""

@@ -7,7 +7,7 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 
-from tondo.app.starter.service.draft.findings import RARE, Finding, format_examples
+from tondo.app.starter.service.draft.findings import RARE_FRACTION, InferredType, format_examples
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.numbers import PLACEHOLDERS
@@ -15,17 +15,17 @@ from tondo.features.reading.numbers import PLACEHOLDERS
 _MAX_LABELS, _MAX_KEYS = 200, 100_000
 """The maximum number of distinct values for normalizing labels and for trimming keys."""
 _MAX_SPELLINGS = 200
-_FEW_LABELS, _FREQUENT, _MAX_TYPOS = 10, 20, 3
+_FEW_LABELS, _MIN_FREQUENT_COUNT, _MAX_TYPOS = 10, 20, 3
 _ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
-_PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
-_BOOLEAN_WORDS = {word: word == pair[0] for pair in _PAIRS for word in pair}
+_BOOLEAN_PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
+_BOOLEAN_WORDS = {word: word == pair[0] for pair in _BOOLEAN_PAIRS for word in pair}
 _OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
 """Values that are boolean only if their opposite also occurs. F alone may be a grade."""
 
 
-def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
+def as_labels(raw: RawColumn, *, is_outcome: bool) -> InferredType:
     """Maps label variants to the most common spelling, and placeholders and typos to null."""
-    finding = Finding("str")
+    finding = InferredType("str")
     distinct, rows = raw.texts().drop_null().value_counts().flatten()
     if len(distinct) > _MAX_KEYS:
         return finding
@@ -34,7 +34,7 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
     are_labels = len(counts) <= _MAX_LABELS and (is_outcome or not is_named_like_an_id(raw.name))
     if are_labels:
         is_flag = _is_flag(counts)
-        max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE)
+        max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE_FRACTION)
         words = {"", *PLACEHOLDERS, *(["na"] if is_flag else [])}
         empty = [
             text for text in counts if text.strip().casefold() in words and counts[text] <= max_rows
@@ -75,7 +75,7 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
 
 def _find_case_sensitive_labels(counts: Mapping[str, int]) -> list[str]:
     """Returns frequent labels whose case matters, such as the genotypes Aa and AA."""
-    rare_threshold = RARE * sum(counts.values())
+    rare_threshold = RARE_FRACTION * sum(counts.values())
     groups: dict[str, set[str]] = {}
     for text in (text for text in counts if counts[text] > rare_threshold):
         groups.setdefault(_trim(text).casefold(), set()).add(_trim(text))
@@ -110,16 +110,20 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
             rows[_normalize(text)] = rows.get(_normalize(text), 0) + count
     total = sum(rows.values())
     flag_words = [word for word in rows if word in _BOOLEAN_WORDS]
-    is_clear = all(_OPPOSITES.get(w, w) in rows or rows[w] <= RARE * total for w in flag_words)
+    is_clear = all(
+        _OPPOSITES.get(w, w) in rows or rows[w] <= RARE_FRACTION * total for w in flag_words
+    )
     others = total - sum(rows[word] for word in flag_words)
-    is_rest_rare = others <= min(_MAX_TYPOS, RARE * total)
+    is_rest_rare = others <= min(_MAX_TYPOS, RARE_FRACTION * total)
     return len({_BOOLEAN_WORDS[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
     """Maps boolean variants to the column's most common pair, such as yes/no."""
     flags = {text: count for text, count in counts.items() if _normalize(text) in _BOOLEAN_WORDS}
-    pair = max(_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _normalize(t) in pair))
+    pair = max(
+        _BOOLEAN_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _normalize(t) in pair)
+    )
     total = sum(flags.values())
     weights = {text: count + total * (_normalize(text) in pair) for text, count in flags.items()}
     return _canonical_spellings(weights, lambda text: _BOOLEAN_WORDS[_normalize(text)])
@@ -132,8 +136,10 @@ def _find_typos(
     if is_flag:
         return [text for text in counts if _normalize(text) not in _BOOLEAN_WORDS]
     labels = {text: count for text, count in counts.items() if text not in spellings}
-    frequent_labels = [_normalize(text) for text, count in labels.items() if count >= _FREQUENT]
-    rare_labels = [text for text, count in labels.items() if count < _FREQUENT]
+    frequent_labels = [
+        _normalize(text) for text, count in labels.items() if count >= _MIN_FREQUENT_COUNT
+    ]
+    rare_labels = [text for text, count in labels.items() if count < _MIN_FREQUENT_COUNT]
     if len(frequent_labels) > _FEW_LABELS or len(rare_labels) > _MAX_TYPOS:
         return []
     singletons = [

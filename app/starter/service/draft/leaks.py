@@ -220,7 +220,7 @@ class GroupOutcomes:
         """Whether enough groups have rows with different outcomes."""
         return self._noise > 0
 
-    def include(self, column: Column) -> bool:
+    def matches_group_labels(self, column: Column) -> bool:
         """Checks whether a full-length column matches each group's label mean or sum."""
         if not (self.has_enough_variation and is_number(column)):
             return False

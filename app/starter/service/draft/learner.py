@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.sentinels import real_times
+from tondo.app.starter.service.draft.sentinels import drop_placeholder_times
 from tondo.features.durations import DAY
 
 _FEW_ROWS = 5_000
@@ -48,6 +48,6 @@ def half_life_days(choices: Choices) -> int:
     """
     if choices.by:
         return 0
-    times = real_times(choices.main.columns[choices.time].times)
+    times = drop_placeholder_times(choices.main.columns[choices.time].times)
     days = int(times.max() - times.min()) // DAY
     return days // 2 if days >= 7 else 0

@@ -159,7 +159,7 @@ class LifetimeTotals:
         if is_number(column) or is_category:
             if key not in self._aggregates:
                 self._aggregates[key] = [*self._main_aggregates(key), *self._linked_aggregates(key)]
-            copies = self._copies(column)
+            copies = self._find_copies(column)
             for aggregates in self._aggregates[key]:
                 if name := aggregates.without(copies).match(
                     by_entity[:_MAX_ENTITIES], is_quantity=not is_category
@@ -178,7 +178,7 @@ class LifetimeTotals:
             self._end_rows[key] = EndRowLeakDetector(self._main, self._time, self._outcome, key)
         return self._end_rows[key]
 
-    def _copies(self, column: Column) -> set[str]:
+    def _find_copies(self, column: Column) -> set[str]:
         """Returns the aggregate names for ``column`` and its re-encoded copies.
 
         A value that rarely changes resembles its own mean, but is not computed from it.
@@ -204,9 +204,9 @@ class LifetimeTotals:
         if self._has_later_rows(main, Join(key, key), self._time):
             names = dict.fromkeys([label, *self._routes.values(main.name)])
             is_after = events.times > np.median(self._moments[self._is_labeled])
-            yield _aggregates(main, [*names], events, is_later, is_after)
+            yield _compute_aggregates(main, [*names], events, is_later, is_after)
         else:  # the other columns of all these rows are known at the same time
-            yield _aggregates(main, [label], events, is_later, None)
+            yield _compute_aggregates(main, [label], events, is_later, None)
 
     def _linked_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
         entities = min(count_groups(self._codes[key]), _MAX_ENTITIES)
@@ -228,7 +228,9 @@ class LifetimeTotals:
                     if (events.times < cutoffs).sum() <= 0.1 * len(cutoffs):
                         continue
                 is_later = events.times > cutoffs
-                yield _aggregates(table, self._routes.values(name), events, is_later, is_later)
+                yield _compute_aggregates(
+                    table, self._routes.values(name), events, is_later, is_later
+                )
 
     def _has_later_rows(self, table: Table, join: Join, time: str) -> bool:
         if not (self._time and time):
@@ -243,7 +245,7 @@ class LifetimeTotals:
         return bool((later[self._is_labeled] > 0).mean() > _RARE_FRACTION)
 
 
-def _aggregates(
+def _compute_aggregates(
     table: Table, names: Sequence[str], events: _Events, is_later: Mask, is_after: Mask | None
 ) -> _Aggregates:
     """Computes a table's candidate aggregates.

@@ -31,7 +31,7 @@ from tondo.app.starter.service.draft.measures import (
     matching_rows,
     take,
 )
-from tondo.app.starter.service.draft.other_rows import has_other_rows
+from tondo.app.starter.service.draft.other_rows import is_other_split
 from tondo.app.starter.service.draft.steps import Cast
 from tondo.app.starter.service.draft.tables import Column, Table
 
@@ -97,7 +97,7 @@ class Links:
 
     def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
         """Returns ``column`` and all columns transitively linked to it, sorted."""
-        ends, reached = [pair for link in self.certain for pair in _both_ways(link)], {column}
+        ends, reached = [pair for link in self.certain for pair in _both_directions(link)], {column}
         while new_columns := {b for a, b in ends if a in reached} - reached:
             reached |= new_columns
         return tuple(sorted(reached))
@@ -112,7 +112,7 @@ class Links:
 
     def between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Returns the linked column pairs between ``table`` and ``other``."""
-        ends = [pair for link in self.certain for pair in _both_ways(link)]
+        ends = [pair for link in self.certain for pair in _both_directions(link)]
         return list(dict.fromkeys((a[1], b[1]) for a, b in ends if (a[0], b[0]) == (table, other)))
 
     def reachable(self, table: str) -> set[str]:
@@ -126,7 +126,7 @@ class Links:
         return reached
 
 
-def _both_ways(link: Link) -> list[tuple[ColumnName, ColumnName]]:
+def _both_directions(link: Link) -> list[tuple[ColumnName, ColumnName]]:
     return [(link.source, link.target), (link.target, link.source)]
 
 
@@ -254,7 +254,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     links.apart = {
         t.name
         for t in tables
-        if t.name not in required_tables and has_other_rows(t, main, predicted[1])
+        if t.name not in required_tables and is_other_split(t, main, predicted[1])
     }
     decided = {predicted, *guidance.unlinked}
     candidates = [
@@ -276,11 +276,11 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         reached = links.reachable(predicted[0])
         is_open = link.is_likely and link.source not in links.columns()
         is_useful = len(link.tables & reached) == 1 or is_open
-        if is_useful and (answer := guidance.ask_yes_no(_question(link))) is not None:
+        if is_useful and (answer := guidance.ask_yes_no(_format_question(link))) is not None:
             (links.certain if answer else links.denied).append(link)
     for link, other_column in _parallel_links(candidates, links).items():
         was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
-        if not was_asked and guidance.confirms(_question(link)):
+        if not was_asked and guidance.confirms(_format_question(link)):
             links.certain.append(link)
         else:
             links.parallel[link] = other_column
@@ -292,7 +292,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     return links
 
 
-def _question(link: Link) -> str:
+def _format_question(link: Link) -> str:
     return f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
 
 
@@ -511,7 +511,11 @@ def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: Colu
             if source.column.name != target.column.name or link.tables in connected:
                 continue
             is_same = len(source.values) == len(target.values) >= _MANY_VALUES and overlap == 1
-            if is_same and not source.is_row_number and _is_one_table(source, target, predicted):
+            if (
+                is_same
+                and not source.is_row_number
+                and _describe_same_rows(source, target, predicted)
+            ):
                 links.certain.append(link)  # one table in two files
             else:
                 possible.append((overlap - 1, link))
@@ -525,7 +529,7 @@ def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: Colu
     links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
 
 
-def _is_one_table(a: _CandidateKey, b: _CandidateKey, predicted: ColumnName) -> bool:
+def _describe_same_rows(a: _CandidateKey, b: _CandidateKey, predicted: ColumnName) -> bool:
     """Checks whether two tables with the same ids describe the same rows."""
     if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
         return True
@@ -590,7 +594,7 @@ def _credibility(a: _CandidateKey, b: _CandidateKey, links: Links) -> tuple[bool
 
 def _sibling_links(links: Sequence[Link], keys: dict[ColumnName, _CandidateKey]) -> Iterator[Link]:
     """Yields links between columns that reference the same key."""
-    linked_pairs = {pair for link in links for pair in _both_ways(link)}
+    linked_pairs = {pair for link in links for pair in _both_directions(link)}
     for a, b in itertools.combinations(list(links), 2):
         is_new = a.source[0] != b.source[0] and (a.source, b.source) not in linked_pairs
         if a.target == b.target and is_new and keys[a.source].overlap(keys[b.source]):
@@ -613,7 +617,7 @@ def with_key_types(
         if (table.name, name) in keys or (may_be_id_name(name) and (table.name, name) != predicted)
     }
     changes: dict[str, str] = {}
-    ends = [pair for link in links.certain for pair in _both_ways(link)]
+    ends = [pair for link in links.certain for pair in _both_directions(link)]
     while mixed := [a for a, b in ends if (columns[a].dtype, columns[b].dtype) == ("int", "str")]:
         name = mixed[0]
         text = columns[name].values.cast(pa.string())

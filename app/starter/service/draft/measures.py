@@ -46,15 +46,15 @@ def take(column: Column, rows: Ints) -> Column:
 
 def group_codes(columns: Sequence[pa.Array]) -> Ints:
     """Factorizes columns into zero-based group codes. Rows with a null are coded as -1."""
-    codes = _codes(columns[0])
+    codes = _factorize(columns[0])
     for values in columns[1:]:
-        next_codes = _codes(values)
+        next_codes = _factorize(values)
         pairs = codes * (next_codes.max(initial=0) + 1) + next_codes
-        codes = _codes(pa.array(pairs, mask=(codes < 0) | (next_codes < 0)))
+        codes = _factorize(pa.array(pairs, mask=(codes < 0) | (next_codes < 0)))
     return codes
 
 
-def _codes(values: pa.Array) -> Ints:
+def _factorize(values: pa.Array) -> Ints:
     if pa.types.is_nested(values.type):  # Arrow cannot compare lists
         values = pa.array([v if v is None else repr(v) for v in values.to_pylist()], pa.string())
     return np.asarray(values.dictionary_encode().indices.fill_null(-1), dtype=np.int64)

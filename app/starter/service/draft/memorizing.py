@@ -27,7 +27,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.trial_model import fit
 from tondo.training.package.arrays import Floats
 
-_SEARCHED_ROWS, _FITTED_ROWS, _MIN_ROWS = 50_000, 3_000, 100
+_MAX_SEARCH_ROWS, _FIT_SAMPLE_SIZE, _MIN_ROWS = 50_000, 3_000, 100
 _MAX_INPUTS, _MAX_CLASSES = 40, 3
 _MAX_CANDIDATES, _MAX_KEY_COLUMNS = 3, 5
 _MIN_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
@@ -74,8 +74,8 @@ def find_memorized_groups(
     if len(rows) < _MIN_ROWS or not inputs:
         return None
     # Consecutive rows keep their groups, and a time split needs those on both sides of its start.
-    start = 0 if by else max(0, int((1 - _HOLDOUT_FRACTION) * (len(rows) - _SEARCHED_ROWS)))
-    rows = rows[start : start + _SEARCHED_ROWS]
+    start = 0 if by else max(0, int((1 - _HOLDOUT_FRACTION) * (len(rows) - _MAX_SEARCH_ROWS)))
+    rows = rows[start : start + _MAX_SEARCH_ROWS]
     columns = {name: take(table.columns[name], rows) for name in {*inputs, *candidates, *by}}
     outcome = replace(outcome, column=take(outcome.column, rows))
     targets = outcome.numbers()
@@ -103,7 +103,7 @@ def find_memorized_groups(
             is_subject = _is_subject(key, usable, targets, is_shared=is_shared)
             results.append(MemorizedGroups(tuple(each.name for each in key), *scores, is_subject))
     if by and not results and group_agreement(positions // 2, targets) > _MIN_AGREEMENT:
-        length = min(len(rows), _FITTED_ROWS) // _BLOCKS
+        length = min(len(rows), _FIT_SAMPLE_SIZE) // _BLOCKS
         if scores := trial.scores(positions // length):
             return MemorizedGroups((), *scores, is_subject=False)
     return max(
@@ -139,11 +139,14 @@ def _candidate_keys(columns: Sequence[Column], targets: Floats) -> list[list[Col
     single_keys = [
         [column]
         for column in ranked
-        if agreement[column.name] > _MIN_AGREEMENT / 2 or _is_repeated([column], columns)
-        if _may_group([column], columns)
+        if agreement[column.name] > _MIN_AGREEMENT / 2
+        or _has_repeated_measurements([column], columns)
+        if _may_identify_subjects([column], columns)
     ]
     single_keys.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
-    composite_keys = [key for key in _composite_keys(ranked, targets) if _may_group(key, columns)]
+    composite_keys = [
+        key for key in _composite_keys(ranked, targets) if _may_identify_subjects(key, columns)
+    ]
     return [*single_keys[:_MAX_CANDIDATES], *composite_keys]
 
 
@@ -162,28 +165,28 @@ def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[
         yield key
 
 
-def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
+def _may_identify_subjects(key: Sequence[Column], columns: Sequence[Column]) -> bool:
     """Checks whether a key may identify individuals, such as patients, rather than categories."""
     codes = _codes(key)
     sizes = np.bincount(codes)
     if len(sizes) < _MIN_GROUPS or sizes.max() > _MAX_GROUP_FRACTION * len(codes):
         return False
-    if _is_repeated(key, columns):
+    if _has_repeated_measurements(key, columns):
         return True
     is_ordinary = len(key) == 1 and key[0].dtype == "str" and is_category(key[0])
     return bool(sizes.mean() <= _SUBJECT_ROWS and not is_ordinary)
 
 
-def _is_in_blocks(codes: Ints) -> bool:
+def _has_contiguous_groups(codes: Ints) -> bool:
     """Checks whether most groups consist of contiguous rows."""
     splits = np.count_nonzero(np.diff(codes)) + 1 - count_groups(codes)
     return bool(splits < 0.3 * np.count_nonzero(np.bincount(codes) > 1))
 
 
-def _is_repeated(key: Sequence[Column], columns: Sequence[Column]) -> bool:
+def _has_repeated_measurements(key: Sequence[Column], columns: Sequence[Column]) -> bool:
     """Checks whether groups look like repeated measurements, such as one row per visit."""
     codes = _codes(key)
-    return _is_in_blocks(codes) or any(
+    return _has_contiguous_groups(codes) or any(
         count_groups(_codes([*key, column])) >= _NEARLY_ALL * len(codes)
         for column in columns
         if column.distinct * count_groups(codes) <= 1.5 * len(codes)
@@ -198,12 +201,12 @@ def _is_subject(
         return False
     if len(key) > 1:  # combinations of categories repeat by chance, and may decide the outcome
         is_rare = np.prod([float(column.distinct) for column in key]) > 5 * count_groups(codes)
-        return bool(is_rare and (is_shared or _is_in_blocks(codes)))
+        return bool(is_rare and (is_shared or _has_contiguous_groups(codes)))
     if is_shared or len(codes) < _CATEGORY_ROWS * count_groups(codes):
         return True
     # A string could also be a category, such as a country, by which the file is sorted.
     is_code = key[0].dtype != "str" and is_arbitrary(key[0], targets[:, 0])
-    return is_code and _is_repeated(key, columns)
+    return is_code and _has_repeated_measurements(key, columns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,9 +226,9 @@ class _SplitComparison:
         """Returns the planned and group-holdout scores, or None if they are similar."""
         random = np.random.default_rng(0)
         groups = random.permutation(count_groups(groups))[groups]
-        max_groups = max(_BLOCKS, count_groups(groups) * _FITTED_ROWS // len(groups))
+        max_groups = max(_BLOCKS, count_groups(groups) * _FIT_SAMPLE_SIZE // len(groups))
         rows = np.flatnonzero(groups < max_groups)
-        rows = np.sort(random.permutation(rows)[: 2 * _FITTED_ROWS])
+        rows = np.sort(random.permutation(rows)[: 2 * _FIT_SAMPLE_SIZE])
         is_tested = np.ones(len(rows), bool) if self.is_newest is None else self.is_newest[rows]
         is_fitted = is_tested if self.is_newest is None else ~is_tested
         groups, targets = groups[rows], self.targets[rows]

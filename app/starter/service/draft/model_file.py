@@ -19,7 +19,7 @@ from tondo.app.starter.service.draft.source_text import WIDTH, literal
 from tondo.app.starter.service.draft.splitting import balanced_seed
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_FEW_ROWS = 5_000
+_SMALL_TABLE_ROWS = 5_000
 
 
 def model_file(choices: Choices, family: str, name: str, question: str) -> str:
@@ -38,7 +38,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     else:
         by = [literal(column) for column in choices.by]
         columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
-        sizes = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
+        sizes = ", validate=0.15, test=0.2" if main.rows < _SMALL_TABLE_ROWS else ""
         seed = balanced_seed(main, choices.by, *((0.15, 0.2) if sizes else (0.1, 0.1)))
         split = f"RandomSplit(by={columns}{sizes}{f', seed={seed}' if seed else ''})"
     uses = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}

@@ -13,8 +13,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.damaged_cells import ROUNDED
-from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
+from tondo.app.starter.service.draft.damaged_cells import ROUNDED_PATTERN
+from tondo.app.starter.service.draft.findings import (
+    MIN_PARSED_FRACTION,
+    RARE_FRACTION,
+    InferredType,
+    ValueCounts,
+)
 from tondo.app.starter.service.draft.key_names import is_id_name, may_be_a_count, may_be_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
@@ -29,7 +34,7 @@ _NUMBER = (
     r"(?:[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:e[-+]?\d+)?|inf|infinity)\)?\s*$"
     r"|^\s*\d[\d.,' ]*[.,]\d+-\s*$"
 )
-_SIGN_AFTER = r"\s*(?i:-|cr|dr)"
+_TRAILING_SIGN = r"\s*(?i:-|cr|dr)"
 _QUANTITY = (
     r"^\s*(?:[A-Z]{0,2}\p{Sc}|[A-Z]{3} |(?i:about|approx|ca|rs|kr)\.?|[-+<>=~≈≤≥(\s])*"
     r"\d[\d.,' ]*(?:[^\d\s@]{0,12}(?: \pL{1,3})?| \pL+[23])\s*$"  # $5, 5 lb, <5, 5 m2
@@ -39,7 +44,7 @@ _QUANTITY = (
 )
 """Matches a number with a unit or qualifier, but not a code (C17), date or address."""
 _CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
-_IS_TEXT = "is read as text"
+_READ_AS_TEXT = "is read as text"
 _SAMPLE_SIZE = 1_000
 _FEW_VALUES = 20
 """A column with at most this many values may be categorical, such as 1, 2 and 3+."""
@@ -47,7 +52,7 @@ _MIN_BINARY_ROWS = 20
 _MAX_CODES = 100
 
 
-def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
+def as_numbers(raw: RawColumn, column: Column, values: ValueCounts) -> InferredType | None:
     """Infers how to parse a numeric column. Returns None if the column is not numeric.
 
     Falls back to ``str``, with a note, if too many values are invalid. Raises BadInput if the
@@ -55,7 +60,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     """
     unit = _dominant_unit(values)
     unitless = replace(values, texts=strip_unit(values.texts, unit)) if unit else values
-    if unitless.share(_NUMBER) < MOSTLY:
+    if unitless.share(_NUMBER) < MIN_PARSED_FRACTION:
         return _detect_ambiguous_sign(raw, values) or _detect_mixed_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
     code_fraction = unitless.share(CODES)
@@ -63,13 +68,13 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         code_fraction = 0  # dates, some of them unknown
     if code_fraction * unitless.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
-    if is_named_like_an_id(raw.name) and unitless.share(ROUNDED):
-        return Finding("str")
+    if is_named_like_an_id(raw.name) and unitless.share(ROUNDED_PATTERN):
+        return InferredType("str")
     if raw.is_code and values.share(r"^\s*-?\d+(?:\.0)?\s*$") < 1:
-        return Finding("str")
+        return InferredType("str")
     is_code = _CODE_NAME.search(raw.name) or _has_dotted_ids(raw.name, unitless)
-    if is_code and unitless.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
-        return Finding("str")  # as numbers, the versions 3.1 and 3.10 would be one
+    if is_code and unitless.share(r"^\d+\.\d*[1-9]\d*$") > RARE_FRACTION:
+        return InferredType("str")  # as numbers, the versions 3.1 and 3.10 would be one
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
@@ -86,7 +91,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
             )
     if not has_few_errors or _are_ids_or_categories(raw, values, list(errors)):
         return _as_text(raw, next(iter(errors)), "is not a number")
-    finding = Finding("float", unit=unit)
+    finding = InferredType("float", unit=unit)
     if text := _first_match(values, r"[.,]\d+-", errors):
         finding.notes.append(
             f"{raw.location_of(text)}: {text!r} has a trailing minus sign. Such values in column "
@@ -121,10 +126,10 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     return finding
 
 
-def _has_dotted_ids(name: str, values: Values) -> bool:
+def _has_dotted_ids(name: str, values: ValueCounts) -> bool:
     """Checks for dotted ids such as 12.3. Ignores 12.345, which may mean 12,345."""
     is_named = is_id_name(name) and is_named_like_an_id(name)
-    return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MOSTLY
+    return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MIN_PARSED_FRACTION
 
 
 def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
@@ -145,13 +150,13 @@ def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
     return []
 
 
-def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
+def unread_number_note(raw: RawColumn, values: ValueCounts, finding: InferredType) -> str:
     """Returns a warning for quantities that are read as text, unless already reported."""
-    if finding.dtype != "str" or any(_IS_TEXT in note for note in finding.notes):
+    if finding.dtype != "str" or any(_READ_AS_TEXT in note for note in finding.notes):
         return ""
-    if is_named_like_an_id(raw.name) or values.share(_QUANTITY) < MOSTLY:
+    if is_named_like_an_id(raw.name) or values.share(_QUANTITY) < MIN_PARSED_FRACTION:
         return ""
-    if values.share(r"^\s*(?:0\d|\+\d{6})") > RARE:  # postal codes and phone numbers
+    if values.share(r"^\s*(?:0\d|\+\d{6})") > RARE_FRACTION:  # postal codes and phone numbers
         return ""
     forms = pc.replace_substring_regex(values.texts, r"-?\d[\d.,]*", "0")
     if len(values.texts) <= _FEW_VALUES and not values.share(r"\p{Sc}|\d ?\pL"):
@@ -159,7 +164,8 @@ def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
     texts = [values.texts[forms.index(form).as_py()].as_py() for form in forms.unique()[:2]]
     examples = " and ".join(f"{text!r} ({raw.location_of(text)})" for text in texts)
     return (
-        f"Check: {raw.name} {_IS_TEXT}, although it has numbers such as {examples}. If it is a "
+        f"Check: {raw.name} {_READ_AS_TEXT}, although it has numbers such as "
+        f"{examples}. If it is a "
         "quantity, store plain numbers in one unit, and run init again."
     )
 
@@ -168,25 +174,26 @@ def _is_key_name(name: str) -> bool:
     return may_be_id_name(name) and not may_be_a_count(name)
 
 
-def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[str]:
+def _stray_fractions(values: ValueCounts, column: Column, finding: InferredType) -> list[str]:
     """Returns the non-integer values of a column that is almost entirely integers."""
     texts = values.without(finding.read_as)
     floats = cast_column(column, texts, "float")
     fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
     are_rare = (
-        len(fractions) <= _FEW_VALUES and values.count_rows_with(fractions) <= RARE * values.rows
+        len(fractions) <= _FEW_VALUES
+        and values.count_rows_with(fractions) <= RARE_FRACTION * values.rows
     )
     return fractions if are_rare else []
 
 
-def _dominant_unit(values: Values) -> str:
+def _dominant_unit(values: ValueCounts) -> str:
     """Returns the column's dominant unit, or "" if there is none."""
     units = _count_units(values)
     unit, rows = units.most_common(1)[0]
-    return unit if rows >= MOSTLY * units.total() else ""
+    return unit if rows >= MIN_PARSED_FRACTION * units.total() else ""
 
 
-def _count_units(values: Values) -> Counter[str]:
+def _count_units(values: ValueCounts) -> Counter[str]:
     units = Counter[str]()
     texts, counts = (
         values.texts[:_SAMPLE_SIZE].to_pylist(),
@@ -198,22 +205,25 @@ def _count_units(values: Values) -> Counter[str]:
     return units or Counter({"": 1})
 
 
-def _detect_ambiguous_sign(raw: RawColumn, values: Values) -> Finding | None:
+def _detect_ambiguous_sign(raw: RawColumn, values: ValueCounts) -> InferredType | None:
     """Detects amounts with an ambiguous sign, such as 123.45 CR or 65-."""
-    text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
-    if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
+    text = _first_match(values, rf"\d{_TRAILING_SIGN}\s*$")
+    if not text or values.share(rf"^\s*\d[\d.,]*(?:{_TRAILING_SIGN})?\s*$") < MIN_PARSED_FRACTION:
         return None
     return _as_text(raw, text, "has an ambiguous sign")
 
 
-def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) -> str:
+def _first_match(values: ValueCounts, pattern: str, excluded: Container[str] = ()) -> str:
     texts = values.texts.filter(pc.match_substring_regex(values.texts, pattern))
     return next((text.as_py() for text in texts if text.as_py() not in excluded), "")
 
 
-def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
+def _detect_mixed_units(raw: RawColumn, values: ValueCounts) -> InferredType | None:
     """Detects amounts in mixed currencies, which cannot be compared as numbers."""
-    if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
+    if (
+        values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$")
+        < MIN_PARSED_FRACTION
+    ):
         return None
     dominant_unit = _count_units(values).most_common(1)[0][0]
     texts = values.texts[:_SAMPLE_SIZE].to_pylist()
@@ -221,15 +231,16 @@ def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
     return None if other is None else _as_text(raw, other, "has a different unit from most values")
 
 
-def _as_text(raw: RawColumn, text: str, reason: str) -> Finding:
+def _as_text(raw: RawColumn, text: str, reason: str) -> InferredType:
     note = (
-        f"{raw.location_of(text)}: {text!r} {reason}, so {raw.name} {_IS_TEXT}. If it should be a "
+        f"{raw.location_of(text)}: {text!r} {reason}, so {raw.name} {_READ_AS_TEXT}. If "
+        "it should be a "
         "number, correct the file."
     )
-    return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
+    return InferredType("str", notes=[] if is_named_like_an_id(raw.name) else [note])
 
 
-def _are_ids_or_categories(raw: RawColumn, values: Values, texts: list[str]) -> bool:
+def _are_ids_or_categories(raw: RawColumn, values: ValueCounts, texts: list[str]) -> bool:
     """Checks whether the non-numeric values are intentional: ids such as C17, or categories."""
     rows = values.count_rows_with(texts)
     if is_named_like_an_id(raw.name):
@@ -250,7 +261,7 @@ def _can_parse(column: Column, texts: pa.Array, dtype: str) -> bool:
     return False
 
 
-def _binary_outliers(values: Values, column: Column, texts: pa.Array) -> list[str]:
+def _binary_outliers(values: ValueCounts, column: Column, texts: pa.Array) -> list[str]:
     """Finds a single outlier in a 0/1 column. A 2 is ignored, since it may be a real count."""
     if len(texts) != 3:
         return []

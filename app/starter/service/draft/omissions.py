@@ -12,12 +12,12 @@ from tondo.app.starter.service.draft.routes import Routes
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.steps import AddPeriodEnd, AddTime, DropLater
 from tondo.app.starter.service.draft.tables import Column, Table
-from tondo.app.starter.service.draft.unread_times import is_like_short_times
+from tondo.app.starter.service.draft.unread_times import looks_like_short_dates
 from tondo.app.starter.service.draft.views import Facts, History
 
 NO_FEATURE = "init generates no feature for it. To use it, add one to definitions.py"
 """The fallback reason for omitting a column."""
-_SAME_COUNTS = (
+_EQUAL_COUNTS_REASON = (
     "each of its values occurs equally often for every key. If it identifies a metric, then sums "
     "and means mix different metrics: pivot the table to one column per value"
 )
@@ -80,10 +80,12 @@ def _omission_reason(table: Table, column: Column, routes: Routes) -> str:
         return "its name suggests an id" + (hint if column.dtype == "int" else "")
     if routes.is_id(table.name, name):
         return "all of its values are unique"
-    if is_like_short_times(name, column.values):
+    if looks_like_short_dates(name, column.values):
         return "its values may be timestamps"
     if counted_values(column):
-        return _SAME_COUNTS if _has_constant_counts((table.name, name), routes) else NO_FEATURE
+        return (
+            _EQUAL_COUNTS_REASON if _has_constant_counts((table.name, name), routes) else NO_FEATURE
+        )
     if column.dtype == "str":
         return f"it has too many distinct values: {column.distinct:,} in {column.known:,} cells"
     return NO_FEATURE

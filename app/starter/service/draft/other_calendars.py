@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import TimeParts
 from tondo.features.durations import DAY
 
-_OTHER_YEAR = re.compile(r"fiscal|financial|academic|school|season|crop|tax|(^|_)fy")
+_NON_CALENDAR_YEAR = re.compile(r"fiscal|financial|academic|school|season|crop|tax|(^|_)fy")
 _HINT = "add a column with the date of each row, and pass it to --time."
 
 
@@ -28,12 +28,12 @@ def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
             )
         return
     year, week = parts.columns["year"], parts.columns.get("week")
-    if _OTHER_YEAR.search(year) or _jumps_with_each_year(table, parts):
+    if _NON_CALENDAR_YEAR.search(year) or _jumps_at_year_boundaries(table, parts):
         yield (
             f"Check: {table.name}.{year} is read as a calendar year, but may not begin in "
             f"January. If that puts rows in the wrong order, {_HINT}"
         )
-    if week and (example := _impossible_week(table, year, week)):
+    if week and (example := _find_invalid_week(table, year, week)):
         yield (
             f"Check: {table.name} has {example}, which is not an ISO week, so those rows are "
             f"assigned to a week in another year. To avoid this, {_HINT}"
@@ -42,7 +42,7 @@ def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
         yield f"{parts} are read as ISO weeks. To use a different week numbering, {_HINT}"
 
 
-def _jumps_with_each_year(table: Table, parts: TimeParts) -> bool:
+def _jumps_at_year_boundaries(table: Table, parts: TimeParts) -> bool:
     """Checks whether timestamps skip a year at each year change, as with fiscal years."""
     year = table.columns[parts.columns["year"]]
     if not is_number(year):
@@ -51,7 +51,7 @@ def _jumps_with_each_year(table: Table, parts: TimeParts) -> bool:
     return len(jumps) > 1 and bool(((jumps > 367) & (jumps < 460)).all())
 
 
-def _impossible_week(table: Table, year: str, week: str) -> str:
+def _find_invalid_week(table: Table, year: str, week: str) -> str:
     columns = table.columns[year], table.columns[week]
     if not all(map(is_number, columns)):
         return ""

@@ -15,7 +15,7 @@ _MIN_OTHER_OVERLAP, _MIN_MAIN_OVERLAP, _MIN_COLUMNS = 0.8, 0.6, 3
 """Thresholds for similar schemas: the fraction of each table's columns shared, and their count."""
 
 
-def has_other_rows(table: Table, main: Table, label: str) -> bool:
+def is_other_split(table: Table, main: Table, label: str) -> bool:
     """Checks whether a table is another split of ``main``, such as a test set.
 
     A table of earlier events with the same columns, such as last year's orders, is treated as

@@ -16,7 +16,9 @@ from tondo.app.starter.service.draft.tables import Column
 from tondo.training.package.arrays import Floats
 
 _MAX_CLASSES, _MAX_GRADES, _MAX_CODES = 100, 10, 30
-_YES = frozenset({"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"})
+_POSITIVE_LABELS = frozenset(
+    {"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"}
+)
 """Strings that denote the positive class."""
 
 
@@ -47,7 +49,7 @@ class Outcome:
         return np.where(np.abs(floats) < LARGEST_NUMBER, floats, np.nan)[:, None]
 
 
-def outcome_of(column: Column, answer: str = "") -> Outcome:
+def infer_outcome(column: Column, answer: str = "") -> Outcome:
     """Infers the prediction task for a column. ``answer`` overrides the output type.
 
     Raises BadInput if the column is constant or incompatible with the output type.
@@ -150,7 +152,7 @@ def _positive_class(column: Column, values: list[Any]) -> Any:
     if column.dtype != "str":
         return max(values)
     for value in values:
-        if str(value).strip().casefold() in _YES:
+        if str(value).strip().casefold() in _POSITIVE_LABELS:
             return value
     counts = {value: int(pc.sum(pc.equal(column.values, value)).as_py()) for value in values}
     return min(sorted(counts, key=str), key=lambda value: counts[value])

@@ -8,7 +8,7 @@ from dataclasses import replace
 import numpy as np
 
 from tondo.app.starter.service.draft.event_times import event_time, is_update_time
-from tondo.app.starter.service.draft.file_rows import FileRows, chance_corrected
+from tondo.app.starter.service.draft.file_rows import FileRows, correct_for_chance
 from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.key_names import (
@@ -21,7 +21,7 @@ from tondo.app.starter.service.draft.steps import Read
 from tondo.app.starter.service.draft.tables import Table
 
 _LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.2, 0.5, 0.9
-_UNLIKELY = 0.01
+_SIGNIFICANCE_LEVEL = 0.01
 
 
 def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table:
@@ -53,7 +53,7 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     times = [name for name in rows.compared if table.columns[name].dtype == "time"]
     fractions = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
     is_certain = table.name in guidance.drops_duplicates or any(
-        _proves_copies(rows, name, fraction, count, is_event=is_main or bool(times))
+        _confirms_duplicates(rows, name, fraction, count, is_event=is_main or bool(times))
         for name, fraction in fractions.items()
     )
     if not is_certain:
@@ -84,10 +84,10 @@ def _duplicate_fraction(rows: FileRows, name: str, successors: Ints) -> float:
     shared = int((rows.repeated([name]) & is_known).sum())
     fraction = int(((successors >= 0) & is_known).sum()) / max(1, shared)
     chance = rows.chance([each for each in rows.compared if each != name])
-    return fraction if fraction == 1 else chance_corrected(fraction, chance)
+    return fraction if fraction == 1 else correct_for_chance(fraction, chance)
 
 
-def _proves_copies(
+def _confirms_duplicates(
     rows: FileRows, name: str, fraction: float, count: int, *, is_event: bool
 ) -> bool:
     """Checks whether an id or time column shows that identical rows are true duplicates."""
@@ -96,7 +96,7 @@ def _proves_copies(
         return False
     if is_row_id and is_own_key(name, rows.table.name):
         return True
-    if rows.chance([each for each in rows.compared if each != name]) ** count > _UNLIKELY:
+    if rows.chance([each for each in rows.compared if each != name]) ** count > _SIGNIFICANCE_LEVEL:
         return False
     if is_row_id:  # without a time, it may be the same payment in each month
         return is_event or count < _MAJORITY * sum(rows.table.file_rows[:-1])

@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import Column
 from tondo.features.durations import DAY, SECOND
 
-_VALIDATE, _TEST = 0.7, 0.85
+_VALIDATION_QUANTILE, _TEST_QUANTILE = 0.7, 0.85
 """The quantiles of the event time at which the validation and test periods start."""
 _MIN_TRAINING_FRACTION = 0.4
 """The minimum fraction of rows that must remain for training after gaps are applied."""
@@ -33,7 +33,8 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     times = labeled_times(time, outcome)
     last = len(times) - 1
     start, validate, test, end = (
-        int(times[int(quantile * last)]) for quantile in (0.0, _VALIDATE, _TEST, 1.0)
+        int(times[int(quantile * last)])
+        for quantile in (0.0, _VALIDATION_QUANTILE, _TEST_QUANTILE, 1.0)
     )
     # With years or months, two quantiles may fall on the same time, and leave a part without rows.
     if len(distinct := np.unique(times)) > 2:
@@ -43,7 +44,9 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     step = DAY if end - start > 30 * DAY else SECOND
     if gap:
         rows_before_gap = int(np.searchsorted(times, test // step * step - gap))
-        validate = int(times[max(0, rows_before_gap - 1 - int((_TEST - _VALIDATE) * last))])
+        validate = int(
+            times[max(0, rows_before_gap - 1 - int((_TEST_QUANTILE - _VALIDATION_QUANTILE) * last))]
+        )
     return Periods(*(timestamp // step * step for timestamp in (start, validate, test, end + step)))
 
 

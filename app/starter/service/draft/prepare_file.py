@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft import prepare_checks, prepare_functions
 from tondo.app.starter.service.draft.preparing import unused_name
 from tondo.app.starter.service.draft.reading_options import reading_options
 from tondo.app.starter.service.draft.row_keys import row_key
-from tondo.app.starter.service.draft.source_text import WIDTH, literal, word
+from tondo.app.starter.service.draft.source_text import WIDTH, literal, to_feature_name
 from tondo.app.starter.service.draft.steps import (
     AddConstant,
     AddPeriodEnd,
@@ -84,7 +84,9 @@ class PrepareFile:
             rows = self._emit_steps(steps[:-1]) if steps[1:] else "folder"
             table = _table_name(steps)
             function, suffix, arguments = self._call(steps[-1], table)
-            name = unused_name(f"{word(table)}{suffix}", {*_RESERVED, *self._variables.values()})
+            name = unused_name(
+                f"{to_feature_name(table)}{suffix}", {*_RESERVED, *self._variables.values()}
+            )
             self._variables[steps] = name
             self._called.add(function)
             self._lines.append(_enclose(f"{name} = {function}(", [rows, *arguments], ")"))

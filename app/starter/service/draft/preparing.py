@@ -24,7 +24,7 @@ from tondo.app.starter.service.draft.measures import (
     take,
 )
 from tondo.app.starter.service.draft.prepare_functions import add_period_end
-from tondo.app.starter.service.draft.source_text import word
+from tondo.app.starter.service.draft.source_text import to_feature_name
 from tondo.app.starter.service.draft.steps import (
     AddPeriodEnd,
     AddRowNumber,
@@ -124,7 +124,7 @@ def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
         return pa.array(np.bincount(codes[has_key], weights[has_key].astype(float), size)[groups])
 
     def add(name: str, values: pa.Array, *recipe: str) -> None:
-        name = unused_name(word(name).casefold(), columns)
+        name = unused_name(to_feature_name(name).casefold(), columns)
         totals[name] = recipe
         columns[name] = Column(name, "int" if values.type == pa.int64() else "float", values)
 

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.assumptions import HEADING
 from tondo.app.starter.service.draft.calendar_features import calendar_notes
-from tondo.app.starter.service.draft.choices import Choices, choose
+from tondo.app.starter.service.draft.choices import Choices, choose_features_and_split
 from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.coverage import coverage_notes
 from tondo.app.starter.service.draft.damaged_cells import REEXPORT_HINT
@@ -21,7 +21,12 @@ from tondo.app.starter.service.draft.duplicates import without_duplicates
 from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
 from tondo.app.starter.service.draft.file_names import file_name_notes
 from tondo.app.starter.service.draft.future_times import future_notes
-from tondo.app.starter.service.draft.guidance import Ask, no_answer, read_guidance, split_names
+from tondo.app.starter.service.draft.guidance import (
+    PromptCallback,
+    no_answer,
+    read_guidance,
+    split_names,
+)
 from tondo.app.starter.service.draft.key_options import with_key_options
 from tondo.app.starter.service.draft.label_options import with_blanks_as_no
 from tondo.app.starter.service.draft.open_periods import with_period_starts
@@ -34,13 +39,13 @@ from tondo.app.starter.service.draft.restarting_ids import with_ids_per_file
 from tondo.app.starter.service.draft.revised_rows import revised_row_notes
 from tondo.app.starter.service.draft.row_counts import gap_note, incomplete_row_notes
 from tondo.app.starter.service.draft.sentinels import early_time_notes, sentinel_notes
-from tondo.app.starter.service.draft.source_text import word
+from tondo.app.starter.service.draft.source_text import to_feature_name
 from tondo.app.starter.service.draft.tables import Table, read_tables
 from tondo.app.starter.service.draft.text_features import text_feature_notes
 from tondo.app.starter.service.draft.time_option import named_columns, read_time_options
 from tondo.app.starter.service.draft.total_rows import total_notes
 from tondo.app.starter.service.draft.unread_input import unread_file_notes
-from tondo.app.starter.service.draft.writing import files
+from tondo.app.starter.service.draft.writing import generate_files
 from tondo.app.starter.service.gitignore import write_gitignore
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
@@ -67,7 +72,7 @@ def draft_project(
     within: str | Sequence[str] = (),
     ids: str | Sequence[str] = (),
     duplicates: str | Sequence[str] = (),
-    ask: Ask = no_answer,
+    ask: PromptCallback = no_answer,
     answer: str = "",
     blank_is_no: bool = False,
 ) -> list[str]:
@@ -123,10 +128,10 @@ def draft_project(
         else table
         for table in tables
     ]
-    choices = choose(tables, target, ahead, timing, guidance)
+    choices = choose_features_and_split(tables, target, ahead, timing, guidance)
     _reject_scientific_keys(choices)
     _require_ascii_source_names(choices)
-    texts = files(name, choices, question(choices.outcome))
+    texts = generate_files(name, choices, describe_prediction(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
     script = PrepareFile(prepared, originals, distinct)
     texts |= script.files if prepared else {}
@@ -212,7 +217,7 @@ def _as_sequence(option: str | Sequence[str]) -> Sequence[str]:
     return [option] if isinstance(option, str) else option
 
 
-def _prompt_for_label(tables: Sequence[Table], ask: Ask) -> str:
+def _prompt_for_label(tables: Sequence[Table], ask: PromptCallback) -> str:
     columns = [
         name if len(tables) == 1 else f"{table.name}.{name}"
         for table in tables
@@ -225,7 +230,7 @@ def _prompt_for_label(tables: Sequence[Table], ask: Ask) -> str:
     )
 
 
-def question(outcome: Outcome) -> str:
+def describe_prediction(outcome: Outcome) -> str:
     """Returns a short description of what the model predicts."""
     happened = "true" if outcome.happened is None else outcome.happened
     return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, happened)}."
@@ -233,7 +238,10 @@ def question(outcome: Outcome) -> str:
 
 def _decision_notes(choices: Choices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
-    yield f"{word(outcome.column.name)}: {question(outcome)} Trained on {main.name}."
+    yield (
+        f"{to_feature_name(outcome.column.name)}: {describe_prediction(outcome)} Trained on "
+        f"{main.name}."
+    )
     if choices.time:
         split = "" if choices.by else "; the newest rows are the test set"
         yield f"The event time of {main.name} is {choices.time}{split}. Use --time to change it."

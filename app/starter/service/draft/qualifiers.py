@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.findings import MOSTLY, format_examples
+from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, format_examples
 from tondo.app.starter.service.draft.ids import is_named_id
 from tondo.app.starter.service.draft.measures import is_number, key_codes, numbers
 from tondo.app.starter.service.draft.tables import Column, Table
@@ -142,7 +142,7 @@ def _counter_notes(history: History) -> Iterator[str]:
     for name in history.numbers:
         steps = np.diff(numbers(table.columns[name])[order])[is_same_key]
         rises, falls = (steps > 0).sum(), (steps < 0).sum()
-        if rises >= max(_MIN_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
+        if rises >= max(_MIN_STEPS, 20 * falls, (1 - MIN_PARSED_FRACTION) * len(steps)):
             yield (
                 f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
                 "amount per period. To aggregate by period, add a column with the increments."

@@ -12,7 +12,7 @@ _UNITS = {"day": DAY, "hour": HOUR, "minute": MINUTE, "second": SECOND}
 _DAYS = {"": 0, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
 _GRIDS = {"hours": HOUR, **{f"{n} minutes": n * MINUTE for n in (30, 15, 10, 5)}, "minutes": MINUTE}
 _MIN_TIMES = 3
-_RARE, _MIN_REGULAR_FRACTION = 0.1, 0.8
+_RARE_COUNT_RATIO, _MIN_REGULAR_FRACTION = 0.1, 0.8
 _TOLERANCE = 0.2
 """The allowed relative variation in period length, as between first business days."""
 
@@ -65,4 +65,4 @@ def _drop_rare_times(times: Ints) -> Ints:
     if not len(times):
         return times
     distinct, counts = np.unique(times, return_counts=True)
-    return np.asarray(distinct[counts > _RARE * np.median(np.repeat(counts, counts))])
+    return np.asarray(distinct[counts > _RARE_COUNT_RATIO * np.median(np.repeat(counts, counts))])

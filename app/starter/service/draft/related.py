@@ -149,14 +149,16 @@ class LinkedViews:
             if is_hidden.sum() <= _NEGLIGIBLE_FRACTION * has_match.sum():
                 yield facts
             elif table.is_complete:
-                copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
+                copies[table.name] = copies.get(table.name) or self._copy_without_event_time(
+                    table, time
+                )
                 yield replace(facts, table=copies[table.name])
             else:
                 reason = f"{time} is not before {self._time}, and {TOO_LARGE}"
                 for name in facts.features:
                     self._screening.leave_out(table.name, name, reason)
 
-    def _timeless_copy(self, table: Table, time: str) -> Table:
+    def _copy_without_event_time(self, table: Table, time: str) -> Table:
         routes = self._routes
         name = unused_name(f"{table.name}_details", routes.tables)
         routes.tables[name] = replace(table, name=name)
@@ -180,14 +182,14 @@ class LinkedViews:
         if self._time and time and not _is_primary_key(table, join.other_columns):
             self._screen_open_rows(table, join, time)
         if is_unique(table, join.other_columns):
-            self._add_row(table, join, time)
+            self._add_one_row_per_key(table, join, time)
         elif repeats := _count_duplicate_keys(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
                 f"{repeats:,} rows have a duplicate key. The model reads only one row per key: "
                 "remove the incorrect rows from the file."
             )
-            self._add_row(table, join, time)
+            self._add_one_row_per_key(table, join, time)
         elif is_end_of_validity(time):
             raise _UnusableTable(
                 f"it has an end time ({time}) but no start time. Add a column such as valid_from"
@@ -229,17 +231,17 @@ class LinkedViews:
             return 0.0
         return fraction_later(times, take(self._main.columns[self._time], self._evidence.rows))
 
-    def _add_row(self, table: Table, join: Join, time: str) -> None:
+    def _add_one_row_per_key(self, table: Table, join: Join, time: str) -> None:
         """Adds a table with one row per key: entity attributes, or an event like a delivery."""
         rows = self._matches(table, join)
         is_main_key = is_unique(self._main, join.columns)
         if is_main_key and not time:  # it may be a later event
             self._require_certain_time(table.name)
-        default_time, time = time, self._time_of_row(table, join, time)
+        default_time, time = time, self._find_creation_time(table, join, time)
         if is_main_key and self._is_simultaneous(table, join, time):
             self._require_written_before(table, join, time)
         elif is_main_key and self._time and not time:
-            for name, reason in self._values_after_outcome(table, join):
+            for name, reason in self._find_leaky_totals(table, join):
                 reason = f"{reason}, so it seems to be recorded after the outcome"
                 self._screening.suspect(table.name, name, reason)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
@@ -282,12 +284,12 @@ class LinkedViews:
         if not time:
             self._note_totals(self.facts[-1])
 
-    def _time_of_row(self, table: Table, join: Join, time: str) -> str:
+    def _find_creation_time(self, table: Table, join: Join, time: str) -> str:
         """Returns the column that records when a row was created, trying ``time`` first."""
         if not (self._time and time and self._is_attribute(table, join, time)):
             return time
         others = {name: column for name, column in table.columns.items() if name != time}
-        return self._time_of_row(table, join, time_of_events(replace(table, columns=others)))
+        return self._find_creation_time(table, join, time_of_events(replace(table, columns=others)))
 
     def _is_attribute(self, table: Table, join: Join, time: str) -> bool:
         """Checks whether a timestamp was set after its row was created.
@@ -343,7 +345,7 @@ class LinkedViews:
         simultaneous_counts = past.count(-DAY + 1 if has_dates else 0, 1)
         return bool(simultaneous_counts.sum() > 0.5 * past.count(end=np.inf).sum())
 
-    def _values_after_outcome(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
+    def _find_leaky_totals(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
         """Yields (column, reason) for each running total that already includes the label.
 
         Each row of the table must belong to one row of the main table.
@@ -374,7 +376,7 @@ class LinkedViews:
 
     def _require_written_before(self, table: Table, join: Join, time: str) -> None:
         """Rejects rows that have an event's timestamp but describe the state after the event."""
-        for name, reason in self._values_after_outcome(table, join):
+        for name, reason in self._find_leaky_totals(table, join):
             if self._screening.keeps(table.name, name):
                 continue
             reason = f"its rows seem to be written after their {self._time}: {reason}"
@@ -567,9 +569,9 @@ class LinkedViews:
             if (
                 not reason
                 and groups.has_enough_variation
-                and groups.include(take(column, all_rows))
+                and groups.matches_group_labels(take(column, all_rows))
             ):
-                reason = self._screening.computed_from_outcome(join.columns)
+                reason = self._screening.label_aggregate_reason(join.columns)
             if not reason and is_unique(table, join.other_columns):
                 reason = self._totals.reason(join.columns, take(column, all_rows))
             if not reason:

@@ -80,7 +80,7 @@ def _find_restarting_ids(table: Table) -> dict[ColumnName, bool]:
         ):
             continue
         scopes = IdScopes(table, name, rows.files)
-        if not scopes.is_shared or scopes.agrees:
+        if not scopes.is_shared or scopes.agrees_across_scopes:
             continue
         # Entities persist, so each file may be a snapshot of the same ones.
         is_entity = any(map(is_entity_name, [name] if stem(name) else table_stems(table.name)))

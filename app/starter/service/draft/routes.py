@@ -26,7 +26,7 @@ from tondo.app.starter.service.draft.preparing import (
     with_lookups,
 )
 from tondo.app.starter.service.draft.tables import Table
-from tondo.app.starter.service.draft.unread_times import is_like_short_times
+from tondo.app.starter.service.draft.unread_times import looks_like_short_dates
 
 _MIN_MATCH_RATE = 0.5
 TOO_LARGE = "it is too large for init to prepare: join or aggregate it in your database first"
@@ -98,7 +98,7 @@ class Routes:
             name
             for name, column in self.tables[table].columns.items()
             if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
-            if not (self.is_id(table, name) or is_like_short_times(name, column.values))
+            if not (self.is_id(table, name) or looks_like_short_dates(name, column.values))
         ]
 
 
@@ -171,7 +171,7 @@ def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]
             if _can_follow(routes, link, main, links):
                 complete(link.target[0])
                 if link.target[0] in finished:  # otherwise the tables refer to each other
-                    _follow(routes, link, links)
+                    _follow_link(routes, link, links)
         finished.add(name)
 
     for name in routes.previous:
@@ -194,7 +194,7 @@ def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
     )
 
 
-def _follow(routes: Routes, link: Link, links: Links) -> None:
+def _follow_link(routes: Routes, link: Link, links: Links) -> None:
     (into, column), name, join = link.source, link.target[0], _link_join(link, links)
     routes.unfollowed.remove(link)
     if _add_columns(routes, name, into, join, subject(column) or name, is_lookup=True):

@@ -67,7 +67,9 @@ def _find_matches(
         for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeats) else ():
             aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
-                fit_error = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
+                fit_error = _best_fit_error(
+                    numbers(take(column, rows)), aggregates, labels, repeats
+                )
                 if fit_error < _WARN_THRESHOLD:
                     yield fit_error, column.name, key
 
@@ -94,7 +96,7 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
         yield from (decayed / (1 - rest), decayed + rest * labels[first])
 
 
-def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
+def _best_fit_error(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
     """Returns the lowest fit error of any aggregate, or 1 if a leak-free baseline is similar."""
     rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
     if np.count_nonzero(values[rows] - values[rows - 1]) < _MIN_CHANGES:
@@ -106,11 +108,11 @@ def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: In
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.
     baselines = np.column_stack([labels, np.roll(labels, 1), np.roll(close_aggregates, 1, axis=0)])
-    best = _misfit(values, close_aggregates, rows)
-    return best if 2 * best + 1e-9 < _misfit(values, baselines, rows) else 1.0
+    best = _fit_error(values, close_aggregates, rows)
+    return best if 2 * best + 1e-9 < _fit_error(values, baselines, rows) else 1.0
 
 
-def _misfit(values: Floats, candidates: Floats, rows: Ints) -> float:
+def _fit_error(values: Floats, candidates: Floats, rows: Ints) -> float:
     """Returns the lowest fit error (1 - r²) between ``values`` and any candidate column.
 
     Both the values and their first differences must fit, since trends alone correlate too easily.

@@ -76,7 +76,7 @@ class Screening:
         )
         return True
 
-    def computed_from_outcome(self, key: Sequence[str]) -> str:
+    def label_aggregate_reason(self, key: Sequence[str]) -> str:
         """Returns the reason for excluding a column that is a total or mean of the label."""
         name = self.evidence.outcome.column.name
         return f"it seems to be computed from {name} across rows with the same {' and '.join(key)}"

@@ -43,7 +43,7 @@ def sentinel_notes(table: Table) -> Iterator[str]:
             )
 
 
-def real_times(times: Ints) -> Ints:
+def drop_placeholder_times(times: Ints) -> Ints:
     """Filters out placeholder timestamps such as 1900-01-01 and 9999-12-31."""
     times = times[is_plausible(times)]
     distinct = np.unique(times)
@@ -58,7 +58,7 @@ def early_time_notes(table: Table, time: str) -> Iterator[str]:
         return
     times = table.columns[time].times
     distinct, counts = np.unique(times[is_plausible(times)], return_counts=True)
-    if len(real_times(distinct)) == len(distinct):
+    if len(drop_placeholder_times(distinct)) == len(distinct):
         return
     yield (
         f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "

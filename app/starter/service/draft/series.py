@@ -33,7 +33,7 @@ def series_key(
         return guidance.key
     times = key_codes(table, [time])
     if count_groups(times) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
-        return _named_key(table, [name for name in columns if name in ids])
+        return _key_from_ids(table, [name for name in columns if name in ids])
     fraction = _SAMPLE_SIZE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
         fraction, 20 / times.max(initial=1)
@@ -97,7 +97,7 @@ def series_key(
     )
 
 
-def _named_key(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
+def _key_from_ids(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
     """Builds a series key from id columns, keeping an average of 10 or more rows per series."""
     key: list[str] = []
     for name in sorted(ids, key=lambda name: table.columns[name].distinct):

@@ -24,7 +24,7 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     instants = column.values.filter(is_counted).cast(pa.timestamp("us", table.format.zone or "UTC"))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
     times, ranks = np.unique(local, return_inverse=True)
-    if not table.is_complete or len(times) < 3 or not (grid := _grid(times)):
+    if not table.is_complete or len(times) < 3 or not (grid := _infer_periods(times)):
         return
     positions, unit = grid
     size = positions[-1] + 1
@@ -42,7 +42,7 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
         )
 
 
-def _grid(times: Ints) -> tuple[Ints, str] | None:
+def _infer_periods(times: Ints) -> tuple[Ints, str] | None:
     """Maps sorted timestamps to (period indices, period name), or None if they are irregular."""
     shortest = np.diff(times).min()
     if shortest >= 28 * DAY - HOUR:

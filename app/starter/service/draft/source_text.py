@@ -10,7 +10,7 @@ WIDTH = 92
 """The length above which a generated line is wrapped."""
 
 
-def word(name: str) -> str:
+def to_feature_name(name: str) -> str:
     """Converts a column name to a feature name: ASCII letters, digits and single underscores."""
     text = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode()
     text = re.sub(r"[^A-Za-z0-9]+", "_", text).strip("_")

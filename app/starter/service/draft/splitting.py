@@ -29,7 +29,7 @@ from tondo.training.splits import RandomSplit
 _SAMPLE_SIZE = 50_000
 _MIN_GROUPS, _MIN_PEOPLE = 20, 6
 _MIN_REPEATS, _FEW_GROUPS = 10, 60
-_SAME, _ALIKE = 0.9, 0.1
+_HIGH_AGREEMENT, _MIN_AGREEMENT = 0.9, 0.1
 """Within-group agreement thresholds for near-identical and for correlated rows."""
 _MAX_MEASUREMENTS, _MAX_LEVELS = 8, 100
 _MAX_GROUP_FRACTION = 0.2
@@ -81,12 +81,14 @@ def find_subject(
         agreement = group_agreement(codes, outcomes)
         same_label = has_one_outcome(agreement, outcome)
         is_id = column.name in ids
-        is_person = is_id and _may_be_people(column)
+        is_person = is_id and _may_identify_people(column)
         others = [values for name, values in measurements.items() if name != column.name]
-        repeated = [values for values in others if group_agreement(codes, values) > _SAME]
+        repeated = [values for values in others if group_agreement(codes, values) > _HIGH_AGREEMENT]
         repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
         if is_id:
-            has_similar_labels = agreement > _ALIKE and (bool(repeated) or not is_category(column))
+            has_similar_labels = agreement > _MIN_AGREEMENT and (
+                bool(repeated) or not is_category(column)
+            )
             is_subject = is_person or same_label or has_similar_labels
         else:
             signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
@@ -102,7 +104,7 @@ def find_subject(
     return Subject((best,), ranks[best][0]) if best else None
 
 
-def _may_be_people(column: Column) -> bool:
+def _may_identify_people(column: Column) -> bool:
     """Checks whether a column's name suggests a person or is just ``id``."""
     return is_person_name(column.name) or column.name == "id"
 
@@ -118,7 +120,7 @@ def _head(column: Column) -> Column:
 
 def _group_candidates(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
-        minimum = _MIN_PEOPLE if _may_be_people(column) else _MIN_GROUPS
+        minimum = _MIN_PEOPLE if _may_identify_people(column) else _MIN_GROUPS
         if column.is_key and minimum <= column.distinct <= column.known - _MIN_REPEATS:
             yield column
 
@@ -126,7 +128,7 @@ def _group_candidates(columns: Sequence[Column]) -> Iterator[Column]:
 def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
     """Checks whether a ``group_agreement`` score implies one label per group."""
     # A quantity may legitimately be almost constant, as latitude is within a state.
-    return agreement > (0.999 if outcome.answer == "value" else _SAME)
+    return agreement > (0.999 if outcome.answer == "value" else _HIGH_AGREEMENT)
 
 
 def is_arbitrary(column: Column, values: Floats) -> bool:

@@ -17,7 +17,7 @@ from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.column_names import may_refer_to_column
 from tondo.app.starter.service.draft.column_types import IsNamed, infer_table_types
 from tondo.app.starter.service.draft.damaged_cells import (
-    SCIENTIFIC,
+    SCIENTIFIC_PATTERN,
     damaged_code_notes,
     describe_first_match,
     fractional_id_notes,
@@ -28,7 +28,7 @@ from tondo.app.starter.service.draft.file_differences import (
     require_same_decimal_separator,
     spelling_notes,
 )
-from tondo.app.starter.service.draft.findings import NO_VALUES, Finding
+from tondo.app.starter.service.draft.findings import NO_VALUES, InferredType
 from tondo.app.starter.service.draft.raw_columns import (
     MAX_BYTES,
     MAX_ROWS,
@@ -240,13 +240,15 @@ def _read(
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
         notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
-        if findings[raw.name].dtype == "float" and (cell := describe_first_match(raw, SCIENTIFIC)):
+        if findings[raw.name].dtype == "float" and (
+            cell := describe_first_match(raw, SCIENTIFIC_PATTERN)
+        ):
             scientific[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (files_without_column := _files_without(raw, files)):
             if 2 * len(files_without_column) > len(files) and not (is_time(raw) or is_outcome(raw)):
                 reason = f"only {len(raw.files)} of the {len(files)} files have it"
-                findings[raw.name] = Finding(None, reason)
+                findings[raw.name] = InferredType(None, reason)
             else:
                 optional.append(raw.name)
                 more = (
@@ -308,7 +310,10 @@ def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
 
 
 def _typed(
-    files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
+    files: Sequence[DataFile],
+    findings: dict[str, InferredType],
+    format: Format,
+    optional: Sequence[str],
 ) -> tuple[dict[Path, pa.Table], Format, Remarks]:
     """Parses files as ``ingest`` would. Returns the rows by file, the format and any remarks.
 
@@ -338,10 +343,10 @@ def _typed(
             elif error.column not in types or (isinstance(error, Unclear) and not is_time):
                 raise
             else:
-                findings[error.column] = Finding(None, f"{error.what}. {error.hint}".strip())
+                findings[error.column] = InferredType(None, f"{error.what}. {error.hint}".strip())
 
 
-def _unreadable_hint(findings: Mapping[str, Finding]) -> str:
+def _unreadable_hint(findings: Mapping[str, InferredType]) -> str:
     for name, finding in findings.items():
         if finding.why != NO_VALUES:
             return f"Column {name}: {finding.why}"

@@ -90,7 +90,7 @@ class Tenants:
             column
             for column in tenants.values()
             if (scopes := IdScopes(table, name, group_codes([column.values]))).is_shared
-            if not scopes.agrees
+            if not scopes.agrees_across_scopes
         ]
         if not possible:
             return ""
@@ -147,7 +147,7 @@ class Tenants:
         for column in self._possible_tenants(key, is_long_lived=is_long_lived):
             tenant, is_id = column.name, is_named_id(column)
             scopes = IdScopes(table, name, group_codes([column.values]))
-            if not scopes.is_shared or scopes.agrees:
+            if not scopes.is_shared or scopes.agrees_across_scopes:
                 continue
             others = [each for each, _ in columns if each != table.name]
             is_common = any(self._counterpart(table.name, tenant, each) for each in others)

@@ -12,7 +12,12 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.damaged_cells import describe_first_match
-from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
+from tondo.app.starter.service.draft.findings import (
+    MIN_PARSED_FRACTION,
+    RARE_FRACTION,
+    InferredType,
+    ValueCounts,
+)
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
@@ -54,27 +59,29 @@ _OUTLIER_FACTOR = 5
 """A time is an outlier if its distance from the others exceeds this multiple of their span."""
 
 
-def is_like_dates(values: Values) -> bool:
+def looks_like_dates(values: ValueCounts) -> bool:
     """Checks whether most values look like dates."""
-    return values.share(_DATE) >= MOSTLY
+    return values.share(_DATE) >= MIN_PARSED_FRACTION
 
 
 def are_years(numbers: pa.Array) -> bool:
     """Checks whether nearly all numbers are plausible years."""
     values = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
-    return bool(len(values) and ((values >= _YEARS[0]) & (values < _YEARS[1])).mean() >= 1 - RARE)
+    return bool(
+        len(values) and ((values >= _YEARS[0]) & (values < _YEARS[1])).mean() >= 1 - RARE_FRACTION
+    )
 
 
-def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str | None, str]:
+def date_order(columns: Sequence[tuple[RawColumn, Column, ValueCounts]]) -> tuple[str | None, str]:
     """Infers the field order of dates such as 01/02/2025 and returns it with a note.
 
     The order is None if no such dates exist. Raises BadInput if it is ambiguous or inconsistent.
     """
     orders, example = set(ORDERS), None
     for raw, column, values in columns:
-        if values.share(_AMBIGUOUS_DATE) == 0 or not (fitting := _fitting_orders(column, values)):
+        if values.share(_AMBIGUOUS_DATE) == 0 or not (fitting := _best_date_orders(column, values)):
             continue
-        if len(fitting) == len(ORDERS) and values.share(_AMBIGUOUS_DATE) < 1 - MOSTLY:
+        if len(fitting) == len(ORDERS) and values.share(_AMBIGUOUS_DATE) < 1 - MIN_PARSED_FRACTION:
             continue  # a few mistakes among dates of another form
         text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE))[
             0
@@ -100,13 +107,15 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
     return order, f"Dates such as {text!r} are read {order}: see dates= in definitions.py."
 
 
-def readings(
-    column: Column, values: Values
+def parse_in_each_order(
+    column: Column, values: ValueCounts
 ) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
     """Parses the dates in each plausible field order. Returns {} if the order is irrelevant."""
     times = {}
     for order in (
-        sorted(_fitting_orders(column, values)) if values.share(_AMBIGUOUS_DATE) >= MOSTLY else ()
+        sorted(_best_date_orders(column, values))
+        if values.share(_AMBIGUOUS_DATE) >= MIN_PARSED_FRACTION
+        else ()
     ):
         ordered = replace(column, format=replace(column.format, dates=order))
         times[order] = _parse_micros(ordered, values.without(_parse_errors(ordered, values)[0]))
@@ -114,7 +123,7 @@ def readings(
     return {} if is_same else times
 
 
-def _fitting_orders(column: Column, values: Values) -> set[str]:
+def _best_date_orders(column: Column, values: ValueCounts) -> set[str]:
     """Returns the date field orders that produce the fewest parse errors."""
     error_counts, spans = {}, {}
     for order in ORDERS:
@@ -130,7 +139,7 @@ def _fitting_orders(column: Column, values: Values) -> set[str]:
     return {order for order, count in error_counts.items() if count == min(error_counts.values())}
 
 
-def _parse_errors(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
+def _parse_errors(column: Column, values: ValueCounts) -> tuple[dict[str, BadColumn], bool]:
     return values.find_invalid(lambda texts: cast_column(column, texts, "time"))
 
 
@@ -138,14 +147,16 @@ def _parse_micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.
     return np.asarray(cast_column(column, texts, "time").cast(pa.int64()))
 
 
-def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: bool) -> Finding:
+def as_times(
+    raw: RawColumn, column: Column, values: ValueCounts, *, is_required: bool
+) -> InferredType:
     """Infers how to parse a column of date-like strings.
 
     Raises BadInput if parsing fails and ``is_required`` is true.
     """
     errors, has_few_errors = _parse_errors(column, values)
     if has_few_errors:
-        finding = Finding("time")
+        finding = InferredType("time")
         finding.read_as_empty(raw, [*errors, *values.placeholders], "not a timestamp")
         outliers = _outlier_times(column, values, values.without(errors))
         finding.read_as_empty(raw, outliers, "far from all other timestamps")
@@ -161,11 +172,11 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
     if is_required:
         raise BadInput(problem, hint)
     if _DATE_NAME.search(raw.name) or _TIME_NAME.search(raw.name):
-        return Finding(None, f"{problem}. {hint}", error=BadInput(problem, hint))
-    return Finding("str", notes=[f"{problem}, so the column is read as text."])
+        return InferredType(None, f"{problem}. {hint}", error=BadInput(problem, hint))
+    return InferredType("str", notes=[f"{problem}, so the column is read as text."])
 
 
-def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]:
+def _outlier_times(column: Column, values: ValueCounts, texts: pa.Array) -> list[str]:
     """Returns extreme timestamps whose year is probably a typo, such as 2062 for 2026."""
     if len(texts) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
@@ -184,7 +195,7 @@ def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]
 
 def numbers_as_times(
     name: str, column: Column, numbers: pa.Array, *, is_required: bool
-) -> Finding | None:
+) -> InferredType | None:
     """Detects YYYYMMDD dates, Unix timestamps and spreadsheet serial dates, or returns None.
 
     Amounts and ids can look the same, so the column's name or sort order must also suggest
@@ -200,13 +211,13 @@ def numbers_as_times(
     if _SERIALS[0] <= low and high < _SERIALS[1] and not (is_required and column.format.unit):
         is_recent = _RECENT_SERIALS[0] <= low and high < _RECENT_SERIALS[1]
         if column.format.dates == SERIAL and is_time:
-            return Finding("time", is_serial=True)
+            return InferredType("time", is_serial=True)
         if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
             note = f"Numbers in {name} are read as spreadsheet serial dates."
-            return Finding("time", is_serial=True, notes=[note])
+            return InferredType("time", is_serial=True, notes=[note])
         return _ambiguous_finding(name, "spreadsheet serial dates") if is_recent else None
     if is_required and column.format.unit:
-        return Finding("time")
+        return InferredType("time")
     is_compact_date = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
     stamps = compact_time_mask(numbers)
     has_stamps = not column.format.unit and stamps.true_count == len(values)
@@ -227,11 +238,11 @@ def numbers_as_times(
             raise
         return _ambiguous_finding(name, "times")
     if is_time:
-        return Finding("time")
+        return InferredType("time")
     has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
     if has_many_days and (is_compact_date or np.all(np.diff(values) >= 0)):
-        return Finding("time", notes=[f"Numbers in {name} are read as timestamps."])
+        return InferredType("time", notes=[f"Numbers in {name} are read as timestamps."])
     return _ambiguous_finding(name, "times")
 
 
@@ -265,6 +276,6 @@ def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
     return distinct.filter(is_invalid)
 
 
-def _ambiguous_finding(name: str, kind: str) -> Finding:
+def _ambiguous_finding(name: str, kind: str) -> InferredType:
     note = f"{name} is read as numbers. If they are {kind}, add --time {name}."
-    return Finding(None, f"the numbers in {name} may be {kind}", notes=[note])
+    return InferredType(None, f"the numbers in {name} may be {kind}", notes=[note])

@@ -77,7 +77,7 @@ def is_calendar_part(name: str) -> bool:
     return name in _UNITS.values()
 
 
-def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
+def build_time_parts(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
     """Builds timestamps from ``columns``, which maps units such as "year" to column names."""
     parts, year = dict(columns), table.columns[columns["year"]]
     if year.dtype == "float" and len(parts) == 1:
@@ -115,7 +115,7 @@ def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
             if other == topic and not _may_be_weekday(each, table.columns[name])
         } | {"year": year}
         for units in (units for units in COMBINATIONS if set(units) <= set(columns)):
-            parts = parts_of(table, {each: columns[each] for each in units}, topic)
+            parts = build_time_parts(table, {each: columns[each] for each in units}, topic)
             if parts.values.known >= _MIN_VALID_FRACTION * table.rows:
                 yield parts
                 break

@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.steps import AddUp
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.views import Facts, History
 
-_NEARLY_ALL, _FEW_ROOTS = 0.9, 0.01
+_NEARLY_ALL, _MAX_ROOT_FRACTION = 0.9, 0.01
 _MIN_ROWS, _MAX_CODES = 5, 12
 _LONG_NUMBER = 10_000
 _ROLE = re.compile(
@@ -93,7 +93,7 @@ def _is_hierarchy(column: Column, key: Column) -> bool:
     rows, roots = len(key.values), column.values.null_count
     if not roots or column.distinct < 2:
         return False
-    if roots > max(1, _FEW_ROOTS * rows) and numbers(key).min() <= rows:
+    if roots > max(1, _MAX_ROOT_FRACTION * rows) and numbers(key).min() <= rows:
         return False
     parents = np.append(matching_rows([column], [key]), -1)
     if (parents >= 0).sum() < column.known:

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.findings import MOSTLY, Finding, Values
+from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, InferredType, ValueCounts
 from tondo.app.starter.service.draft.key_names import is_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
@@ -72,7 +72,7 @@ class UnreadTime:
         return self.remedy or f"If it is a timestamp, add --time {name}."
 
 
-def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
+def looks_like_short_dates(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
     """Checks whether values look like Nov-25, or like 950324 in a column named like a date."""
     is_text = pa.types.is_string(values.type) or pa.types.is_large_string(values.type)
     is_named = is_required or _NAME.search(name) is not None
@@ -86,7 +86,7 @@ def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = Fals
         texts = pc.if_else(pc.utf8_is_decimal(texts), pc.utf8_lpad(texts, 6, "0"), texts)
     patterns = (_MONTH_AND_YEAR, _DIGITS) if is_named else (_MONTH_AND_YEAR,)
     matches = max(pc.match_substring_regex(texts, each).true_count for each in patterns)
-    return bool(matches >= MOSTLY * len(texts) > 0)
+    return bool(matches >= MIN_PARSED_FRACTION * len(texts) > 0)
 
 
 def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
@@ -103,9 +103,9 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
     pattern = f"{_PERIOD}|{_NUMBERED_PERIOD}" if _PERIOD_NAME.search(raw.name) else _PERIOD
     periods = texts.filter(pc.match_substring_regex(texts, pattern))
-    if are_periods := len(periods) >= max(2, MOSTLY * len(texts)):
+    if are_periods := len(periods) >= max(2, MIN_PARSED_FRACTION * len(texts)):
         matches = periods
-    elif len(matches) < max(_MIN_TIMES, MOSTLY * len(texts)):
+    elif len(matches) < max(_MIN_TIMES, MIN_PARSED_FRACTION * len(texts)):
         return None
     return UnreadTime(
         raw.name,
@@ -121,19 +121,19 @@ def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
     parts = [*([raw.texts()] if raw.parts else []), *raw.typed]
     if not parts or (_BIRTH.search(raw.name) and not is_required):  # their century is unclear
         return None
-    if not all(is_like_short_times(raw.name, part, is_required=is_required) for part in parts):
+    if not all(looks_like_short_dates(raw.name, part, is_required=is_required) for part in parts):
         return None
     return pa.concat_arrays([part.cast(pa.string()) for part in parts])
 
 
 def read_short_times(
     raw: RawColumn, column: Column, texts: pa.Array, *, is_fixed: bool
-) -> tuple[str, Finding] | UnreadTime:
+) -> tuple[str, InferredType] | UnreadTime:
     """Infers the format of short dates. Returns an ``UnreadTime`` if no single format fits.
 
     ``is_fixed`` means that other columns depend on the current ``dates`` option.
     """
-    values, date_format = Values.of(texts), column.format.dates
+    values, date_format = ValueCounts.of(texts), column.format.dates
     invalid_values, times = {}, {}
     for dates in (*ORDERS, MONTHS):
         trial = replace(column, format=replace(column.format, dates=dates))
@@ -167,7 +167,7 @@ def read_short_times(
         f"Values of {raw.name} such as {example!r} are read {interpretation}: see dates= in "
         "definitions.py."
     )
-    finding = Finding("time", notes=[note])
+    finding = InferredType("time", notes=[note])
     if raw.parts:
         finding.read_as_empty(
             raw, [*invalid_values[date_format], *values.placeholders], "not a timestamp"
@@ -185,4 +185,4 @@ def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:
         return False
     months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))
     span = int(np.ptp(months.astype(np.int64))) + 1
-    return len(months) < max(_MIN_MONTHS, MOSTLY * span)
+    return len(months) < max(_MIN_MONTHS, MIN_PARSED_FRACTION * span)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from tondo.app.starter.service.draft.sentinels import real_times
+from tondo.app.starter.service.draft.sentinels import drop_placeholder_times
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
@@ -77,4 +77,4 @@ def fitting_windows(times: Column) -> list[int]:
 
 
 def _span(times: Column) -> int:
-    return int(np.ptp(real_times(times.times)))
+    return int(np.ptp(drop_placeholder_times(times.times)))

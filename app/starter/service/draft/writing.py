@@ -11,12 +11,12 @@ from tondo.app.starter.service.draft.definitions_file import (
     request_features,
 )
 from tondo.app.starter.service.draft.model_file import model_file
-from tondo.app.starter.service.draft.source_text import literal, word
+from tondo.app.starter.service.draft.source_text import literal, to_feature_name
 
 
-def files(project: str, choices: Choices, question: str) -> dict[str, str]:
+def generate_files(project: str, choices: Choices, question: str) -> dict[str, str]:
     """Returns the project's file contents by path. ``question`` describes the prediction."""
-    name = word(choices.outcome.column.name)
+    name = to_feature_name(choices.outcome.column.name)
     family = f"{project}.{name}"
     definitions = DefinitionsFile(choices, name)
     return {

@@ -66,7 +66,7 @@ def test_people_sign_in_once(tondo: Any, provider: IdentityProvider, home: Path)
     url = provider.issuer
     ran = tondo("login", f"{url}/")
     assert (ran.code, ran.out) == (0, f"signed in to {url} as ann@shop.test\n"), ran.err
-    person = SingleSignOn(settings(provider), SystemClock()).person(bearer(url))
+    person = SingleSignOn(settings(provider), SystemClock()).authenticate_user(bearer(url))
     assert person.name == "ann@shop.test"
     ran = tondo("logout")
     assert (ran.code, ran.out) == (0, f"signed out of {url}\n")
@@ -92,7 +92,7 @@ def test_a_provider_that_others_wrote_agrees(provider: IdentityProvider) -> None
         chosen = settings(provider, issuer=issuer, public_client_secret="any")
         provider.pages[SIGN_ON] = (200, sign_on_info(chosen))
         sign_in(provider.issuer, print, lambda page: post(page, {"sub": "ann"}))
-        person = SingleSignOn(chosen, SystemClock()).person(bearer(provider.issuer))
+        person = SingleSignOn(chosen, SystemClock()).authenticate_user(bearer(provider.issuer))
     assert person == SignedInUser("ann@shop.test", ("risk",))
 
 

@@ -89,9 +89,9 @@ def test_a_valid_token_names_a_person_and_their_groups(
     provider: IdentityProvider, sign_on: SingleSignOn
 ) -> None:
     """The verified e-mail address is the name; there may be several groups, one or none."""
-    assert sign_on.person(provider.token()) == ANN
+    assert sign_on.authenticate_user(provider.token()) == ANN
     for groups in (["risk", "ops"], "risk"):
-        found = sign_on.person(provider.token(groups=groups)).groups
+        found = sign_on.authenticate_user(provider.token(groups=groups)).groups
         assert found == (tuple(groups) if isinstance(groups, list) else (groups,))
 
 
@@ -101,9 +101,9 @@ def test_an_address_that_is_not_verified_is_no_name(
 ) -> None:
     """The subject is, unless the settings demand the address."""
     token = provider.token(email_verified=verified)
-    assert SingleSignOn(settings(provider), clock).person(token).name == "7"
+    assert SingleSignOn(settings(provider), clock).authenticate_user(token).name == "7"
     with pytest.raises(Unauthorized, match="not verified"):
-        SingleSignOn(settings(provider, name_claim="email"), clock).person(token)
+        SingleSignOn(settings(provider, name_claim="email"), clock).authenticate_user(token)
 
 
 def test_the_settings_say_which_claims_count(
@@ -112,8 +112,8 @@ def test_the_settings_say_which_claims_count(
     """Another name, other groups, and tokens of another client."""
     chosen = settings(provider, name_claim="upn", groups_claim="teams", audiences="portal, batch")
     token = provider.token(upn="ann", teams=["risk"], groups=["none"], aud=["x", "batch"])
-    assert SingleSignOn(chosen, clock).person(token) == SignedInUser("ann", ("risk",))
-    assert SingleSignOn(chosen, clock).person(provider.token(upn="ann")).name == "ann"
+    assert SingleSignOn(chosen, clock).authenticate_user(token) == SignedInUser("ann", ("risk",))
+    assert SingleSignOn(chosen, clock).authenticate_user(provider.token(upn="ann")).name == "ann"
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_a_wrong_claim_is_no_identity(
 ) -> None:
     """Each is refused with a hint, although the provider signed it."""
     with pytest.raises(Unauthorized) as caught:
-        sign_on.person(provider.token(**claims))
+        sign_on.authenticate_user(provider.token(**claims))
     assert caught.value.hint
 
 
@@ -165,9 +165,9 @@ def test_a_forged_token_is_no_identity(
     """Neither before nor after a real token was seen."""
     for _ in range(2):
         with pytest.raises(Unauthorized) as caught:
-            sign_on.person(forge(provider))
+            sign_on.authenticate_user(forge(provider))
         assert caught.value.hint
-        assert sign_on.person(provider.token()) == ANN
+        assert sign_on.authenticate_user(provider.token()) == ANN
 
 
 @pytest.mark.parametrize(
@@ -183,7 +183,7 @@ def test_a_forged_token_is_no_identity(
 def test_what_is_no_token_is_no_identity(sign_on: SingleSignOn, text: str) -> None:
     """Garbage, nothing and API keys are refused like any wrong token."""
     with pytest.raises(Unauthorized) as caught:
-        sign_on.person(text)
+        sign_on.authenticate_user(text)
     assert caught.value.hint
 
 
@@ -194,10 +194,10 @@ def test_a_token_expires_also_when_it_is_remembered(
     token = provider.token(exp=NOW / SECOND + 60)
     for wait in (0, 89):
         clock.advance(wait * SECOND)
-        assert sign_on.person(token) == ANN
+        assert sign_on.authenticate_user(token) == ANN
     clock.advance(SECOND)
     with pytest.raises(Unauthorized, match="expired"):
-        sign_on.person(token)
+        sign_on.authenticate_user(token)
 
 
 def test_a_new_key_is_found_and_an_old_one_forgotten(
@@ -205,17 +205,17 @@ def test_a_new_key_is_found_and_an_old_one_forgotten(
 ) -> None:
     """Unknown ids are looked up at most every ten seconds, however many there are."""
     old = provider.token()
-    assert sign_on.person(old) == ANN
+    assert sign_on.authenticate_user(old) == ANN
     provider.rotate("second")
     asked = len(provider.asked)
     for _ in range(3):
         with pytest.raises(Unauthorized, match="'second'"):
-            sign_on.person(provider.token("second"))
+            sign_on.authenticate_user(provider.token("second"))
     assert len(provider.asked) == asked
     clock.advance(10 * SECOND)
-    assert sign_on.person(provider.token("second")) == ANN
+    assert sign_on.authenticate_user(provider.token("second")) == ANN
     with pytest.raises(Unauthorized, match="'first'"):
-        sign_on.person(old)
+        sign_on.authenticate_user(old)
 
 
 def test_a_withdrawn_key_is_forgotten_without_a_new_one(
@@ -223,25 +223,25 @@ def test_a_withdrawn_key_is_forgotten_without_a_new_one(
 ) -> None:
     """Within ten minutes, also for tokens that were accepted before."""
     token = provider.token()
-    assert sign_on.person(token) == ANN
+    assert sign_on.authenticate_user(token) == ANN
     provider.rotate("second")
     clock.advance(10 * MINUTE)
     with pytest.raises(Unauthorized, match="'first'"):
-        sign_on.person(token)
+        sign_on.authenticate_user(token)
 
 
 def test_known_keys_outlast_the_provider(
     provider: IdentityProvider, sign_on: SingleSignOn, clock: ManualClock
 ) -> None:
     """A provider that fails locks nobody out whose key is known; of others nothing is said."""
-    assert sign_on.person(provider.token()) == ANN
+    assert sign_on.authenticate_user(provider.token()) == ANN
     provider.metadata = {}
     clock.advance(30 * MINUTE)
-    assert sign_on.person(provider.token()) == ANN
+    assert sign_on.authenticate_user(provider.token()) == ANN
     clock.advance(MINUTE)
     provider.keys["second"] = provider.keys["first"]
     with pytest.raises(Unavailable):
-        sign_on.person(provider.token("second"))
+        sign_on.authenticate_user(provider.token("second"))
 
 
 def test_a_silent_provider_costs_a_bounded_time(
@@ -254,7 +254,7 @@ def test_a_silent_provider_costs_a_bounded_time(
 
     def failure(_: int) -> TondoError:
         with pytest.raises(Unavailable) as caught:
-            sign_on.person(token)
+            sign_on.authenticate_user(token)
         return caught.value
 
     with ThreadPoolExecutor(8) as pool:
@@ -279,7 +279,7 @@ def test_a_provider_that_contradicts_the_settings_is_not_trusted(
     """Another name, and keys from where somebody could replace them."""
     provider.metadata |= metadata
     with pytest.raises(Unavailable) as caught:
-        sign_on.person(provider.token())
+        sign_on.authenticate_user(provider.token())
     assert "sign_on.issuer" in caught.value.hint
 
 
@@ -287,7 +287,7 @@ def test_one_key_may_have_no_id(provider: IdentityProvider, sign_on: SingleSignO
     """The standard asks for ids only where there are several keys."""
     claims = jwt.decode(provider.token(), options={"verify_signature": False})
     token = jwt.encode(claims, provider.keys["first"], "ES256")
-    assert sign_on.person(token) == ANN
+    assert sign_on.authenticate_user(token) == ANN
 
 
 def test_the_platform_says_what_to_sign_in_to(provider: IdentityProvider) -> None:
@@ -332,8 +332,8 @@ def test_groups_left_out_of_a_token_are_reported(
     for name, value in variables.items():
         monkeypatch.setenv(f"TONDO_SIGN_ON_{name}", value)
     callers = Callers(open_platform())
-    assert not callers.by_sign_on(f"Bearer {provider.token()}").roles
+    assert not callers.authenticate_sign_on(f"Bearer {provider.token()}").roles
     with pytest.raises(Unauthorized, match=r"to ann.* omits the user's groups"):
-        callers.by_sign_on(f"Bearer {provider.token(**overage)}")
-    assert callers.by_sign_on(f"Bearer {provider.token(email=operator, **overage)}").roles
+        callers.authenticate_sign_on(f"Bearer {provider.token(**overage)}")
+    assert callers.authenticate_sign_on(f"Bearer {provider.token(email=operator, **overage)}").roles
     assert f"to {operator}: the token omits the user's groups" in caplog.text

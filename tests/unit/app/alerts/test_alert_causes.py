@@ -17,8 +17,8 @@ from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
-from tondo.app.automation.service.chores import Chores, MonitorScheduler
-from tondo.app.automation.service.view_schedules import ViewSchedules
+from tondo.app.automation.service.chores import MonitorScheduler, PeriodicTasks
+from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.catalog.platform_parts import CHECKS
@@ -33,7 +33,7 @@ from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import save_check
-from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.policy.service_levels import SloCounts
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
@@ -70,16 +70,16 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
     assert alerts.keys() == {"drift", "rollout"}
     assert "no operator" in alerts["rollout"].text
 
-    def budgets(hour: Counts, month: Counts) -> dict[str, str]:
+    def budgets(hour: SloCounts, month: SloCounts) -> dict[str, str]:
         found = budget_alerts(steady.catalog.list(), {FAMILY: hour}, {FAMILY: month}, {})
         return {alert.kind: alert.text for alert in found}
 
-    assert budgets(Counts(100_000, 100), Counts(1_000_000, 500)) == {}
-    burning = budgets(Counts(98_000, 2_000), Counts(998_000, 2_000))
+    assert budgets(SloCounts(100_000, 100), SloCounts(1_000_000, 500)) == {}
+    burning = budgets(SloCounts(98_000, 2_000), SloCounts(998_000, 2_000))
     assert burning.keys() == {"budget", "spent"}
     assert "20 times the rate that the SLO of 0.999 allows" in burning["budget"]
-    assert budgets(Counts(), Counts(998_000, 2_000)).keys() == {"spent"}, "after a quiet hour"
-    assert budgets(Counts(1_000, 0, late=200), Counts(1_000)) == {
+    assert budgets(SloCounts(), SloCounts(998_000, 2_000)).keys() == {"spent"}, "after a quiet hour"
+    assert budgets(SloCounts(1_000, 0, late=200), SloCounts(1_000)) == {
         "late": "20% of 1,000 responses in the last hour took longer than the SLO of 50 ms"
     }
 
@@ -260,7 +260,7 @@ def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench)
         start=lambda view: starts.append(minute) is None, outcome=lambda view: outcome
     )
     bench.put("Schedule", "daily", view="buying", cron="1 0 * * *")
-    schedules = ViewSchedules(bench.catalog, bench.clock, jobs)
+    schedules = ViewScheduler(bench.catalog, bench.clock, jobs)
     for minute in range(12):
         schedules()
         assert bench.tick(MINUTE).keys() == ({"materialization"} if minute > 1 else set())
@@ -276,13 +276,15 @@ def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
     def fail() -> None:
         raise Unavailable("the dashboard does not answer")
 
-    chores = Chores(bench.clock, {"MaintainLake": (DAY, fail)}, bench.alerting.record_task_outcome)
+    chores = PeriodicTasks(
+        bench.clock, {"MaintainLake": (DAY, fail)}, bench.alerting.record_task_outcome
+    )
     for wait in (DAY, MINUTE, 2 * MINUTE):
         assert bench.tick(wait) == {}
         chores()
     assert "MaintainLake failed: the dashboard does not answer" in bench.tick()["check"].text
     bench.restart()
-    chores = Chores(
+    chores = PeriodicTasks(
         bench.clock, {"MaintainLake": (DAY, lambda: None)}, bench.alerting.record_task_outcome
     )
     assert bench.tick(DAY).keys() == {"check"}

@@ -16,7 +16,7 @@ from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alerting import Alerting, list_alerts
 from tondo.app.alerts.service.book import AlertStore, Silence
-from tondo.app.alerts.service.channels import SIGNATURE
+from tondo.app.alerts.service.channels import SIGNATURE_HEADER
 from tondo.app.alerts.service.receivers import load_valid_receivers, try_send
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
@@ -42,7 +42,7 @@ class Webhook:
     def answer(self, _: str, path: str, headers: Any, body: bytes) -> tuple[int, bytes]:
         """Keeps what came."""
         signature = f"sha256={hmac.new(b'secret', body, 'sha256').hexdigest()}"
-        self.is_signed = headers[SIGNATURE] == signature
+        self.is_signed = headers[SIGNATURE_HEADER] == signature
         self.received.append(json.loads(body))
         return self.status, b""
 

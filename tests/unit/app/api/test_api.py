@@ -17,11 +17,11 @@ from tests.servers.identity_provider import CLIENT, identity_provider
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Role
 from tondo.app.api import entrance, ray_jobs
-from tondo.app.api.application import GROUPS, build_app
+from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.entrance import MAX_BODY_BYTES
 from tondo.app.audit.service.log import changes
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
 from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
@@ -30,7 +30,7 @@ from tondo.app.operations.declaring import Scope
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.training.gallery import Metric, ModelVersion
 
-ROUTES = {key: needs for group in GROUPS for key, needs in group.needs.items()}
+ROUTES = {key: needs for group in ROUTE_GROUPS for key, needs in group.needs.items()}
 GARDEN = """apiVersion: tondo/v1
 kind: Project
 metadata: {name: garden}
@@ -277,7 +277,7 @@ def test_no_definition_reaches_into_projects_of_others(
     ]
     owner = key("owner", "garden")
     for each in wanted:
-        documents = [document_of(StoredResource(each, 0, 0, 0, 0))]
+        documents = [to_resource_document(StoredResource(each, 0, 0, 0, 0))]
         answer = client.post("/api/v1/apply", json={"resources": documents}, headers=owner)
         assert answer.status_code in (403, 404), (each.address, answer.text)
     other = Source("copy", table="lake.payments", event_time="paid_at", schema=payments.schema)
@@ -285,11 +285,13 @@ def test_no_definition_reaches_into_projects_of_others(
     definitions = (
         replace(resource_from_definition(each), project="garden") for each in (card, other, view)
     )
-    documents = [document_of(StoredResource(each, 0, 0, 0, 0)) for each in definitions]
+    documents = [to_resource_document(StoredResource(each, 0, 0, 0, 0)) for each in definitions]
     assert client.post("/api/v1/apply", json={"resources": documents}, headers=owner).is_success
     assert platform.library().view("spying").source.table == "lake.garden.payments"
     deployment = make("Deployment", "fraud", {"family": "garden.model", "model": "shop.fraud"})
-    document = document_of(StoredResource(replace(deployment, project="garden"), 0, 0, 0, 0))
+    document = to_resource_document(
+        StoredResource(replace(deployment, project="garden"), 0, 0, 0, 0)
+    )
     done = client.post("/api/v1/apply", json={"resources": [document]}, headers=owner).json()
     assert [change["name"] for change in done["changes"]] == ["garden.fraud"]
     stored = client.get("/api/v1/resources/Deployment/fraud", headers=owner).json()

@@ -12,11 +12,17 @@ from tondo.app.api.console.charts import TimeAxis, merge_lines, slo_charts, time
 from tondo.app.api.console.deployment_charts import histogram_median
 from tondo.app.api.console.drift_table import drift_table
 from tondo.app.api.console.lineage_picture import layout_lineage
-from tondo.app.api.recent_metrics import RETENTION, STEP, MetricLine, RecentMetrics, quantile
+from tondo.app.api.recent_metrics import (
+    RETENTION,
+    STEP,
+    MetricLine,
+    RecentMetrics,
+    estimate_quantile,
+)
 from tondo.app.discovery.service.graph import build_lineage_graph
 from tondo.app.discovery.service.search import index_library
 from tondo.app.errors import NotFound
-from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.policy.service_levels import SloCounts
 from tondo.features.durations import MINUTE
 from tondo.training.package import Bins
 
@@ -99,7 +105,7 @@ def test_histograms_become_quantiles_and_gauges_keep_the_worst() -> None:
 def test_quantiles_lie_within_their_bucket(share: float, wanted: float) -> None:
     """Between its ends in proportion; beyond the last one, nothing better is known than that."""
     buckets = [(1.0, 50.0), (5.0, 100.0)] if share < 0.95 else [(5.0, 90.0), (math.inf, 100.0)]
-    assert quantile(buckets, share) == pytest.approx(wanted)
+    assert estimate_quantile(buckets, share) == pytest.approx(wanted)
 
 
 def test_time_has_round_marks() -> None:
@@ -123,8 +129,10 @@ def test_charts_show_the_highest_lines() -> None:
 
 def test_levels_are_shares_of_all_requests() -> None:
     """Late answers are a share of the answers, failures one of everything."""
-    course = [(5 * n * MINUTE, counts) for n, counts in enumerate([Counts(90, 10, 9), Counts()])]
-    requests, shares = slo_charts([*course, (10 * MINUTE, Counts(1))], 11 * MINUTE)
+    course = [
+        (5 * n * MINUTE, counts) for n, counts in enumerate([SloCounts(90, 10, 9), SloCounts()])
+    ]
+    requests, shares = slo_charts([*course, (10 * MINUTE, SloCounts(1))], 11 * MINUTE)
     assert requests.series[0].points == [(0.0, 20.0), (5.0, 0.0)]
     assert {each.name: each.points[0][1] for each in shares.series} == {"late": 0.1, "failed": 0.1}
 

@@ -18,10 +18,10 @@ from tritonclient.grpc import service_pb2 as messages
 
 from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
-from tondo.app.api.application import GROUPS, build_app
+from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.audit.service.log import changes, verify
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.audit_log import refusal_limits
 from tondo.app.installation.audit_log.record import flush_audit_log, record_refusals
 from tondo.app.installation.compose import Platform, open_platform
@@ -71,7 +71,7 @@ def test_every_route_records_a_caller_without_a_role(platform: Platform) -> None
     """Once for each request, at the latest when the API shuts down."""
     nobody, expected = bearer(platform, "nobody"), Counter[tuple[str, str]]()
     with TestClient(build_app(platform)) as client:
-        for method, route in (each for group in GROUPS for each in group.needs):
+        for method, route in (each for group in ROUTE_GROUPS for each in group.needs):
             path = "/api/v1" + route.replace("{kind}", "Source").replace("{", "").replace("}", "")
             assert client.request(method, path, headers=nobody).status_code in (403, 404), path
             assert client.request(method, path).status_code == 401
@@ -203,7 +203,7 @@ def test_mcp_records_refusals(platform: Platform, client: Any) -> None:
 def test_a_replica_records_refusals_over_http_the_fast_lane_and_grpc(platform: Platform) -> None:
     """At the latest when it closes."""
     partner = bearer(platform, "partner", only=["models/mine"])
-    replica = make_replica(platform, NoMetrics())
+    replica = create_replica(platform, NoMetrics())
     client = TestClient(replica.app)
     paths = ["/v1/models/m/predict", "/v1/features/f", "/v1/sources/s/events"]
     for path in paths:

@@ -12,7 +12,7 @@ from tests.support.app.control_bench import FAMILY
 from tests.support.app.rule_bench import Ruled
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.control.service import ControlService
@@ -395,7 +395,7 @@ def test_a_check_may_outlive_its_rule(bench: Ruled) -> None:
     """The monitor's result is kept, though a rule on it was deleted meanwhile."""
     put(bench, "Monitor", "watch", {"family": FAMILY})
     put(bench, "Rule", "left", {"given": "watch"})
-    status = status_data(Status(1, "Healthy", (), {"at": 5}))
+    status = serialize_status(Status(1, "Healthy", (), {"at": 5}))
     told = {"gone": (True, "x"), "left": (True, "it drifted")}
     service = ControlService(bench.catalog, bench.gallery, dict)
     service.record_check("watch", status, told)

@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.app.released_home import unpacked
-from tondo.app.automation.service.schedules import Schedules
+from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
-from tondo.app.automation.service.view_schedules import ViewSchedules
+from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.cron import latest_time, times_after, times_between
 from tondo.app.catalog.resources import make
@@ -107,7 +107,7 @@ class World:
     def look(self, later: int = 0) -> int:
         """Lets the control plane look after some time; returns how many runs began until now."""
         self.clock.advance(later)
-        Schedules(self.platform, self.catalog, self._start)()
+        TrainingScheduler(self.platform, self.catalog, self._start)()
         return len(self.asked)
 
     def end(self, phase: str = "Succeeded") -> None:
@@ -281,7 +281,7 @@ class Jobs:
 def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> None:
     """A view that had to wait is next, and a failed one is tried again at its next time."""
     jobs = Jobs()
-    look = ViewSchedules(world.catalog, world.clock, jobs)
+    look = ViewScheduler(world.catalog, world.clock, jobs)
     world.schedule(family="", view="a", cron="0 * * * *")
     world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
     assert (look(), world.look(HOUR), look(), look()) == (False, 0, True, False)
@@ -298,7 +298,7 @@ def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> 
 def test_a_view_whose_job_is_refused_says_so_and_stops_no_other(world: World) -> None:
     """Its time is not lost, and neither is the result of a job that ends during the outage."""
     jobs = Jobs()
-    look = ViewSchedules(world.catalog, world.clock, jobs)
+    look = ViewScheduler(world.catalog, world.clock, jobs)
     world.schedule(family="", view="a", cron="0 * * * *")
     world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
     look()

@@ -120,7 +120,7 @@ def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:
         ('{"name": "gateway", "values": {"a": 1}}', "no usable measurements"),
     ],
 )
-def test_what_is_no_report_is_refused(tmp_path: Path, text: str, told: str) -> None:
+def test_invalid_reports_are_rejected(tmp_path: Path, text: str, told: str) -> None:
     """Plans never rest on something else than the user thinks."""
     report = tmp_path / "mine.json"
     report.write_text(text)

@@ -6,7 +6,7 @@ import pytest
 
 from tondo.app.catalog.conditions import MAX_CONDITION_LENGTH, evaluate
 from tondo.app.catalog.resources import make, read_yaml
-from tondo.app.catalog.version_facts import example_facts, facts_of, metrics_in
+from tondo.app.catalog.version_facts import condition_variables, example_facts, referenced_metrics
 from tondo.app.errors import BadInput
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
@@ -60,7 +60,7 @@ NEW = ModelVersion(
 )
 def test_conditions_are_computed(condition: str, holds: bool) -> None:
     """With the values of the version and of the champion. What is not known decides nothing."""
-    assert evaluate(condition, facts_of(NEW, OLD, 10 * DAY)).holds is holds
+    assert evaluate(condition, condition_variables(NEW, OLD, 10 * DAY)).holds is holds
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_conditions_are_computed(condition: str, holds: bool) -> None:
 )
 def test_a_first_version_has_no_champion_beside_it(condition: str, holds: bool) -> None:
     """A condition can ask for that."""
-    outcome = evaluate(condition, facts_of(NEW, None, 10 * DAY))
+    outcome = evaluate(condition, condition_variables(NEW, None, 10 * DAY))
     assert outcome.holds is holds
     assert "gain is missing" in outcome.text
 
@@ -154,5 +154,5 @@ spec:
 
 def test_the_metrics_of_a_condition_are_known() -> None:
     """So that a misspelt one can be reported."""
-    assert metrics_in("metrics.auc > champion.metrics['f1'] and gain > 0") == {"auc", "f1"}
-    assert set(example_facts()) == set(facts_of(NEW, OLD, 0))
+    assert referenced_metrics("metrics.auc > champion.metrics['f1'] and gain > 0") == {"auc", "f1"}
+    assert set(example_facts()) == set(condition_variables(NEW, OLD, 0))

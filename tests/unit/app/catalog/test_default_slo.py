@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.unit.conftest import PROJECT
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import StoredResource, make, read_document
 from tondo.app.control.plan import plan
 
@@ -49,5 +49,5 @@ def test_an_old_project_is_unchanged_when_it_is_sent_over_http() -> None:
     old = make(
         "Project", "shop", {"tier": 1, "slo": {"availability": 0.999}}, origin="resources[0]"
     )
-    sent = document_of(StoredResource(make("Project", "shop", {"tier": 1}), 0, 0, 0, 0))
+    sent = to_resource_document(StoredResource(make("Project", "shop", {"tier": 1}), 0, 0, 0, 0))
     assert plan([StoredResource(old, 1, 1, 0, 0)], [read_document(sent, "resources[0]")]).empty

@@ -10,7 +10,7 @@ import pytest
 from tests.support.app.policies import resources
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.resources import Resource, make
-from tondo.app.catalog.served_models import policies_of
+from tondo.app.catalog.served_models import serving_policies
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.serving.inputs.policy import ServingPolicy
@@ -75,7 +75,7 @@ def test_replicas_receive_non_default_policies() -> None:
     """The tier of the project, the deadline and the fallback; for other models nothing."""
     found = resources(fraud={"constant": 0.5})
     found.append(make("Deployment", "plain", {"family": "shop.fraud", "model": "plain"}))
-    assert policies_of(found) == (
+    assert serving_policies(found) == (
         ServingPolicy("fraud", "shop.fraud", tier=1, constant=0.5),
         ServingPolicy("simple", "shop.simple", tier=1),
     )

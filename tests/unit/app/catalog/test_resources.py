@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.app.catalog.documents import (
-    document_of,
-    resource_data,
-    resource_from,
-    status_data,
-    status_from,
+    deserialize_resource,
+    deserialize_status,
+    serialize_resource,
+    serialize_status,
+    to_resource_document,
 )
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make, read_yaml
@@ -198,19 +198,19 @@ def test_metadata_changes_are_not_semantic() -> None:
 )
 def test_status_round_trip(status: Status) -> None:
     """A status is the same after it was data."""
-    assert status_from(status_data(status)) == status
+    assert deserialize_status(serialize_status(status)) == status
 
 
 def test_resource_round_trip() -> None:
     """A resource is the same after it was data."""
     made = make("Monitor", "m", {"family": "f"}, owner="o", labels={"a": "b"}, project="p")
-    assert resource_from(resource_data(made)) == made
+    assert deserialize_resource(serialize_resource(made)) == made
 
 
 def test_a_document_has_stable_keys() -> None:
     """Scripts rely on these names."""
     stored = StoredResource(make("Project", "p", {}), 2, 3, 0, 1_000_000)
-    document = document_of(stored)
+    document = to_resource_document(stored)
     assert list(document) == ["apiVersion", "kind", "metadata", "spec", "status"]
     assert list(document["metadata"]) == [
         *("name", "project", "owner", "description", "labels", "origin", "fingerprint"),

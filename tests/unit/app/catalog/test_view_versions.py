@@ -11,8 +11,8 @@ import pytest
 
 from tests.support.app.online_jobs import nothing
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.definitions import library_of
-from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_of
+from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_from_progress
 from tondo.app.catalog.experiment_status import (
     RUNNING,
     ExperimentState,
@@ -21,7 +21,7 @@ from tondo.app.catalog.experiment_status import (
 )
 from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import ActiveDefinitions, readers_in
+from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
 from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
@@ -90,13 +90,15 @@ def deploy(catalog: Catalog, **versions: int) -> None:
     deployment = make("Deployment", "fraud", {"family": "shop.fraud"})
     known = {stored.resource.name: stored.version for stored in catalog.list("Deployment")}
     catalog.write([Put(deployment, known.get("fraud", 0))])
-    catalog.set_status("Deployment", "fraud", status_of(RolloutProgress(**held), 0, Status()))
+    catalog.set_status(
+        "Deployment", "fraud", status_from_progress(RolloutProgress(**held), 0, Status())
+    )
 
 
 def kept(catalog: Catalog, gallery: MemoryGallery) -> list[FeatureView]:
     """What is brought up to date beside the views of now."""
-    library = library_of((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
-    return ActiveDefinitions(library, readers_in(catalog, gallery)).retained_views()
+    library = build_library((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
+    return ActiveDefinitions(library, view_version_consumers(catalog, gallery)).retained_views()
 
 
 @pytest.mark.parametrize("role", ["serving", "previous", "target"])
@@ -107,7 +109,7 @@ def test_a_deployed_version_keeps_what_it_has_learned(
     assert kept(catalog, gallery) == []
     deploy(catalog, **{role: 1})
     assert kept(catalog, gallery) == [OLD]
-    assert readers_in(catalog, gallery)[OLD.fingerprint] == ["Deployment/fraud"]
+    assert view_version_consumers(catalog, gallery)[OLD.fingerprint] == ["Deployment/fraud"]
     deploy(catalog, **{role: 2})
     assert kept(catalog, gallery) == []
 
@@ -131,7 +133,7 @@ def test_a_pin_keeps_a_meaning(catalog: Catalog, gallery: MemoryGallery) -> None
     pinned = FeatureService("pinned", [f"{pin}:mean"])
     catalog.write([Put(resource_from_definition(pinned), 0)])
     assert kept(catalog, gallery) == [OLD]
-    library = library_of((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
+    library = build_library((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
     (part,) = resolve(library, "pinned").views
     assert (part.role, part.view, part.features) == ("spending", OLD, ("mean",))
     catalog.write([Delete("FeatureService", "pinned", 1)])

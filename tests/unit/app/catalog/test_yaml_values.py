@@ -14,7 +14,7 @@ from tondo.app.errors import BadInput, TondoError
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.settings import CONFIGS, recorded_settings, reload_settings
 from tondo.app.llm.service.assembly import load_config
-from tondo.app.llm.service.evaluation import Grading, read_cases
+from tondo.app.llm.service.evaluation import GraderConfig, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text
@@ -159,9 +159,9 @@ def test_prompts_cases_and_schemas(tmp_path: Path) -> None:
     assert template.settings == {"temperature": 0.2, "stop": ["no"], "stream": False}
     cases = written(tmp_path, "- {variables: {country: NO, vip: yes}, expected: yes}")
     case = {"variables": {"country": "NO", "vip": True}, "expected": "yes"}
-    assert read_cases(cases, Grading(), [template]) == [case]
+    assert read_cases(cases, GraderConfig(), [template]) == [case]
     with pytest.raises(BadInput, match="no expected output"):
-        read_cases(written(tmp_path, "- {variables: {}, expected: null}"), Grading())
+        read_cases(written(tmp_path, "- {variables: {}, expected: null}"), GraderConfig())
     schema = read_schema(written(tmp_path, "{enum: [yes, no], additionalProperties: no}"))
     assert schema == {"enum": ["yes", "no"], "additionalProperties": False}
 

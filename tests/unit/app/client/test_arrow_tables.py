@@ -11,7 +11,7 @@ import pandas as pd
 import polars as pl
 import pytest
 
-from tondo.app.client.arrow_tables import arrow_table
+from tondo.app.client.arrow_tables import to_arrow_table
 from tondo.features.errors import BadInput
 
 NAN = float("nan")
@@ -34,7 +34,7 @@ NAN = float("nan")
 )
 def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any]]) -> None:
     """Later rows may have more columns, and pandas has NaN for a text that is missing."""
-    assert arrow_table(rows).to_pydict() == columns
+    assert to_arrow_table(rows).to_pydict() == columns
 
 
 @pytest.mark.parametrize(
@@ -58,5 +58,5 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
 def test_non_tabular_rows_are_rejected(rows: Any, what: str) -> None:
     """The message names the column, the row and the value."""
     with pytest.raises(BadInput) as error:
-        arrow_table(rows)
+        to_arrow_table(rows)
     assert what in error.value.what

@@ -17,14 +17,14 @@ from tests.support.loopback import on_port
 from tests.support.paths import ROOT
 from tondo.app.api.application import build_app
 from tondo.app.api.callers import Callers
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.run_status import run_status
 from tondo.app.client import session
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
 from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
-from tondo.app.installation.jobs.ray_jobs import open_user_jobs
+from tondo.app.installation.jobs.ray_jobs import unfinished_user_jobs
 from tondo.app.installation.jobs.submitters import (
     Delegate,
     job_token,
@@ -173,12 +173,12 @@ def test_a_persons_job_has_the_roles_that_they_have_now(world: World) -> None:
     callers = Callers(world.platform)
     for members, roles in (({"group:risk": "owner"}, {"shop": 3}), ({}, {})):
         world.put("Project", "shop", {"members": members})
-        assert callers.by_job(job_token()).roles == roles
+        assert callers.authenticate_job(job_token()).roles == roles
     other = submitter_variables(submitter_for(world.platform, replace(person, name="ann"), "shop"))
     edited = f"{other[SUBMITTER_VARIABLE].partition('.')[0]}.{sealed.partition('.')[2]}"
     world.monkeypatch.setenv(SUBMITTER_VARIABLE, edited)
     with pytest.raises(Unauthorized):
-        callers.by_job(job_token())
+        callers.authenticate_job(job_token())
 
 
 @pytest.mark.parametrize("by", ["key:bob", "Schedule/nightly", "Rule/drift"])
@@ -199,7 +199,7 @@ def test_a_run_whose_job_never_starts_is_shown_as_failed(world: World) -> None:
     bob = python_api.connect(world.url, world.key("bob", "developer"))
     name = bob.start_training(FAMILY, {})
     assert (bob.run(name)["phase"], bob.run(name)["by"]) == ("Pending", "key:bob")
-    assert open_user_jobs(world.platform.cluster()) == [f"train-{name}"]
+    assert unfinished_user_jobs(world.platform.cluster()) == [f"train-{name}"]
     assert TrainingQuotas(world.platform).over(FAMILY)
 
     _without_ray(world)
@@ -225,7 +225,7 @@ def test_accepting_a_run_never_undoes_what_its_job_has_recorded(world: World) ->
     run = {"name": "r", "spec": RunRequest(FAMILY, {}).spec("train-r")}
     with control_in_this_process(world.platform, "a test") as commands:
         for command, phase in (("record_run", "Running"), ("accept_run", "Pending")):
-            commands.ask(command, {**run, "status": status_data(run_status(phase, "", 1, {}))})
+            commands.ask(command, {**run, "status": serialize_status(run_status(phase, "", 1, {}))})
         assert commands.catalog.get("Run", "r").status.phase == "Running"
 
 

@@ -32,19 +32,23 @@ from tondo.app.cluster.service.head import head_environment
 from tondo.app.cluster.service.ports import (
     check_ports,
     describe_port_owner,
-    is_free,
+    is_port_free,
     required_ports,
 )
-from tondo.app.cluster.service.processes import is_process_alive, processes_of, terminate_processes
+from tondo.app.cluster.service.processes import (
+    cluster_processes,
+    is_process_alive,
+    terminate_processes,
+)
 from tondo.app.cluster.service.up import up
 from tondo.app.diagnostics.service.doctor import Finding, run_doctor_checks
 from tondo.app.diagnostics.service.status import ClusterSnapshot, _actor_rows, _serving_rows, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.cluster import (
     Cluster,
+    is_same_process,
     read_cluster,
     running_cluster,
-    same_process,
     write_cluster,
 )
 from tondo.app.installation.compose import Platform, open_platform, platform_at
@@ -137,8 +141,8 @@ def test_a_port_taken_on_every_interface_is_not_free() -> None:
     """Somebody on 0.0.0.0 would be met on loopback."""
     with socket.create_server(("0.0.0.0", 0)) as server:
         port = server.getsockname()[1]
-        assert not is_free(port)
-    assert is_free(port)
+        assert not is_port_free(port)
+    assert is_port_free(port)
     assert describe_port_owner(port) == "an unknown process"
 
 
@@ -176,8 +180,8 @@ def test_a_process_id_given_away_again_is_not_the_process(
     platform: Platform, child: subprocess.Popen[bytes]
 ) -> None:
     """The same number with another birth is somebody else."""
-    assert same_process(child.pid, born(child))
-    assert not same_process(child.pid, born(child) - 100)
+    assert is_same_process(child.pid, born(child))
+    assert not is_same_process(child.pid, born(child) - 100)
     record(platform, child.pid, born(child) - 100)
     assert running_cluster(platform.home.cluster) is None
 
@@ -199,9 +203,9 @@ def test_down_clears_what_a_dead_cluster_left(
 ) -> None:
     """Its processes are ended, its record is gone, and a second down has nothing to do."""
     cluster, birth = record(platform, pid=1, started_at=1.0), born(child)
-    assert [p.pid for p in processes_of(cluster)] == [child.pid]
+    assert [p.pid for p in cluster_processes(cluster)] == [child.pid]
     assert down(platform, quiet) == "down: 1 processes stopped"
-    assert not same_process(child.pid, birth)
+    assert not is_same_process(child.pid, birth)
     assert down(platform, quiet) == "nothing to do: the platform is not running"
 
 
@@ -309,9 +313,9 @@ def test_other_processes_are_not_the_cluster(
 ) -> None:
     """Neither this process nor one with another mark is ever taken for a part of it."""
     other = replace(record(platform), id="other")
-    assert child.pid not in [p.pid for p in processes_of(other)]
+    assert child.pid not in [p.pid for p in cluster_processes(other)]
     session = replace(record(platform, child.pid, born(child)), id="other")
-    assert [p.pid for p in processes_of(session)] == [child.pid]
+    assert [p.pid for p in cluster_processes(session)] == [child.pid]
 
 
 def test_a_process_that_will_not_end_is_made_to(platform: Platform) -> None:
@@ -343,9 +347,9 @@ def test_a_process_is_ended_even_if_its_main_thread_is_gone() -> None:
         process = psutil.Process(child.pid)
         try:
             wait_until(lambda: process.status() == psutil.STATUS_ZOMBIE, 30, "the thread ends")
-            assert not is_free(port)
+            assert not is_port_free(port)
             assert terminate_processes([process], grace_s=5) == []
-            assert is_free(port)
+            assert is_port_free(port)
         finally:
             child.kill()
 

@@ -14,8 +14,8 @@ from tondo.app.catalog.deployment_status import (
     Candidate,
     RolloutProgress,
     ValidationVerdict,
-    progress_of,
-    status_of,
+    progress_from_status,
+    status_from_progress,
 )
 from tondo.app.catalog.resources import Status, make
 from tondo.app.cluster.policy.reconcile import (
@@ -299,8 +299,13 @@ def test_progress_survives_the_catalog() -> None:
         operator_message="o",
         hint="h",
     )
-    assert progress_of(status_of(progress, 7, Status())) == progress
-    assert progress_of(status_of(replace(progress, verdict=None), 7, Status())).verdict is None
+    assert progress_from_status(status_from_progress(progress, 7, Status())) == progress
+    assert (
+        progress_from_status(
+            status_from_progress(replace(progress, verdict=None), 7, Status())
+        ).verdict
+        is None
+    )
 
 
 def test_replicas_are_told_what_a_model_takes_and_how_much_it_matters(bench: Bench) -> None:

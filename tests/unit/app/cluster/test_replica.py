@@ -11,7 +11,7 @@ import pytest
 from tests.support.features.online_commands import installation
 from tests.support.features.online_world import VIEW, Store, plan
 from tests.unit.conftest import Exporter
-from tondo.app.cluster.service.replica import ReplicaLoader, make_replica
+from tondo.app.cluster.service.replica import ReplicaLoader, create_replica
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
@@ -56,4 +56,4 @@ def test_a_replica_starts_without_snapshots_for_outages(tmp_path: Path) -> None:
     platform = installation(tmp_path, store="redis")
     platform.home.outage.mkdir()
     (platform.home.outage / "versions.lmdb").write_bytes(b"damaged" * 2_000)
-    make_replica(platform, Exporter()).close()
+    create_replica(platform, Exporter()).close()

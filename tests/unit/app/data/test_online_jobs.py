@@ -26,7 +26,7 @@ from tests.support.logged import logged
 from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
 from tondo.app.data.service.ingest import ingest_source
-from tondo.app.data.service.online import get_online, land, materialize
+from tondo.app.data.service.online import flush_to_lake, get_online, materialize
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -307,7 +307,7 @@ def test_nothing_to_check(platform: Platform) -> None:
     ) as error:
         check(platform, LIBRARY, "svc", nothing)
     assert "Send a request" in error.value.hint
-    assert land(platform, LIBRARY) == {}
+    assert flush_to_lake(platform, LIBRARY) == {}
 
 
 def test_what_a_killed_materialization_left_is_removed(platform: Platform) -> None:

@@ -7,10 +7,15 @@ from pathlib import Path
 
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.online_commands import installation
-from tondo.app.catalog.deployment_status import STEADY, Candidate, RolloutProgress, status_of
+from tondo.app.catalog.deployment_status import (
+    STEADY,
+    Candidate,
+    RolloutProgress,
+    status_from_progress,
+)
 from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.control.plan import plan
-from tondo.app.data.service.outage_snapshots import is_due, take_snapshots
+from tondo.app.data.service.outage_snapshots import is_snapshot_due, take_snapshots
 from tondo.features import FeatureService, count
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import Definition
@@ -34,9 +39,9 @@ def test_a_view_without_a_table_holds_up_no_other(tmp_path: Path) -> None:
     with platform.catalog_writer("test") as catalog:
         catalog.write(plan([], resources).writes, "test")
     library = Library.from_definitions([VIEW, early, *services])
-    assert is_due(platform, library)
+    assert is_snapshot_due(platform, library)
     assert [each["keys"] for each in take_snapshots(platform, library, nothing)] == [2]
-    assert not is_due(platform, library)
+    assert not is_snapshot_due(platform, library)
 
 
 def test_a_model_of_the_first_tier_keeps_what_it_has_learned(tmp_path: Path) -> None:
@@ -52,7 +57,7 @@ def test_a_model_of_the_first_tier_keeps_what_it_has_learned(tmp_path: Path) -> 
             parts = [resource_from_definition(each) for each in (PAIR, SOURCE, view, service)]
             catalog.write(plan(catalog.list(), [*parts, tier, family, deployment]).writes, "test")
         serving = RolloutProgress(phase=STEADY, serving=Candidate(1, "d"), target=Candidate(1, "d"))
-        catalog.set_status("Deployment", "d", status_of(serving, 0, Status()))
+        catalog.set_status("Deployment", "d", status_from_progress(serving, 0, Status()))
     platform.lake().create(source_table(SOURCE))
     learned = Lineage(features={"v": VIEW.fingerprint})
     with platform.gallery_writer("test") as gallery:

@@ -14,7 +14,7 @@ import pytest
 from tests.support.logged import logged
 from tests.unit.conftest import create_table
 from tondo.app.data.service import served_log
-from tondo.app.data.service.served_log import logged_rows, served_versions, spine_from_log
+from tondo.app.data.service.served_log import read_logged_rows, served_versions, spine_from_log
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.served_training import SERVED_AT, SERVED_BY, served_frame
 from tondo.features import (
@@ -116,7 +116,7 @@ def served(
 
 def gathered(lake: MemoryLake) -> LoggedRows | None:
     """What any version was served of the service."""
-    return logged_rows(lake, plan(), served_versions(lake, "svc"))
+    return read_logged_rows(lake, plan(), served_versions(lake, "svc"))
 
 
 def test_rows_come_back_as_they_were_served() -> None:

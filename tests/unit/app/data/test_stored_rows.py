@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from tests.conftest import Tondo
 from tondo.features import Source
-from tondo.features.offline.stored_review import unmatched_before_images
+from tondo.features.offline.stored_review import count_unmatched_before_images
 
 DEFINITIONS = """
 import tondo.features as f
@@ -102,7 +102,7 @@ def test_unmatched_before_images_are_counted(changes: list[tuple[int, bool, str]
         pa.table({"id": [id], "who": [who], "old": [old], "at": [datetime.fromtimestamp(at, UTC)]})
         for id, (at, old, who) in enumerate(changes)
     ]
-    assert unmatched_before_images(lambda _: pieces * 2, source, ["who"], ["who"]) == expected
+    assert count_unmatched_before_images(lambda _: pieces * 2, source, ["who"], ["who"]) == expected
 
 
 def test_a_folder_load_names_what_it_leaves_out(tondo: Tondo, tmp_path: Path) -> None:

@@ -20,7 +20,11 @@ from tondo.app.deployments.policy.dedicated_replicas import (
 )
 from tondo.app.errors import BadInput
 from tondo.features.durations import MINUTE, SECOND
-from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus, ReplicaResources, route_of
+from tondo.serving.capacity.dedicated_replicas import (
+    DedicatedAppStatus,
+    ReplicaResources,
+    dedicated_route_prefix,
+)
 
 THERE, ASKED, NONE = ReplicaStage.THERE, ReplicaStage.ASKED, ReplicaStage.NONE
 STARTING, READY, BROKEN = (
@@ -182,7 +186,7 @@ def test_a_share_is_of_the_time_that_replicas_had() -> None:
 def test_a_name_that_a_path_must_escape_stays_shared(name: str) -> None:
     """It would not be found in HAProxy's file, or do something else there."""
     with pytest.raises(ValueError, match="HAProxy"):
-        route_of(name)
+        dedicated_route_prefix(name)
     if name:
         with pytest.raises(BadInput, match="cannot have dedicated replicas"):
             make("Deployment", "fraud", {"family": FAMILY, "model": name, "replicas": "own"})

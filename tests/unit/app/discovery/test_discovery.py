@@ -15,7 +15,7 @@ from tondo.app.control.service import apply_arguments
 from tondo.app.discovery.policy.words import SearchQuery, correct_spelling
 from tondo.app.discovery.service.describe import describe
 from tondo.app.discovery.service.index import FeatureFilters
-from tondo.app.discovery.service.search import Discovery, applied_features, index_library
+from tondo.app.discovery.service.search import Discovery, index_library, open_applied_index
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -214,7 +214,7 @@ def test_an_unknown_name_gets_a_hint(library: Library, wanted: str, hint: str) -
 def test_an_applied_column_leads_to_deployments(tmp_path: Path, shop: Path) -> None:
     """Models and deployments of the catalog stand at the end of the line, and at its beginning."""
     platform = _applied(tmp_path, shop)
-    with applied_features(platform) as known:
+    with open_applied_index(platform) as known:
         column = describe(known, "payments.amount")
         assert column["models"] == ["shop.fraud"]
         assert column["deployments"] == [{"name": "fraud", "model": "shop.fraud", "version": None}]
@@ -224,20 +224,20 @@ def test_an_applied_column_leads_to_deployments(tmp_path: Path, shop: Path) -> N
 def test_the_index_follows_the_catalog(tmp_path: Path, shop: Path) -> None:
     """After any change it says what an index made anew says; without one it reads nothing."""
     platform = _applied(tmp_path, shop)
-    with applied_features(platform) as known:
+    with open_applied_index(platform) as known:
         assert found(known, "mean_6h") == []
     definitions = shop / "definitions.py"
     definitions.write_text(definitions.read_text().replace('"mean_3h"', '"mean_6h"'))
     _applied(tmp_path, shop)
-    with applied_features(platform) as known:
+    with open_applied_index(platform) as known:
         assert found(known, "mean_6h") == ["spending:mean_6h"]
         assert found(known, "mean_3h") == []
         kept = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
         with platform.catalog() as catalog:
-            assert known.index.refresh(catalog.stamps(), _never) == 0
+            assert known.index.refresh(catalog.resource_revisions(), _never) == 0
     for file in platform.home.features_index.parent.glob("features.db*"):
         file.unlink()
-    with applied_features(platform) as known:
+    with open_applied_index(platform) as known:
         anew = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
     assert kept == anew
 

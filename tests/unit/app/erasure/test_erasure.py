@@ -34,14 +34,14 @@ from tests.support.app.erasure_world import (
     values_of,
     write_csv,
 )
-from tondo.app.backup.service.copying import backups_in
+from tondo.app.backup.service.copying import list_backups
 from tondo.app.backup.service.rewriting import erase_in_backups
-from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.erasure.service.places import erase_from_checkpoint
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.features.offline.ingest import REPLACED
+from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.training_set import (
     load_training_set,
     local_join,
@@ -95,7 +95,7 @@ def test_a_proof_claims_no_change_that_was_not_made(erased: Platform, before: Be
     places = [place for place in before.proof["places"] if place["kind"] == "training set"]
     claimed = {place["name"] for place in places if "erased" in place["how"]}
     assert claimed == {each.id for each in sets if each.erased}
-    subject = subject_of(LIBRARY, "card", {"card": "a card that nobody has"})
+    subject = parse_subject(LIBRARY, "card", {"card": "a card that nobody has"})
     places = erase(erased, erased.library(), subject, lambda *_: None)["places"]
     kinds = ("lake table", "online", "event log", "training set", "training runs")
     assert {place["how"] for place in places if place["kind"] in kinds} == {"nothing to remove"}
@@ -115,7 +115,7 @@ def test_rows_of_others_stay(erased: Platform, before: Before, tmp_path: Path) -
 
 def test_what_was_served_before_is_not_compared_with_what_is_left(erased: Platform) -> None:
     """Otherwise each erasure would raise an alert of wrong features."""
-    assert int(erased.lake().describe("lake.taps").summary[REPLACED]) > 0
+    assert int(erased.lake().describe("lake.taps").summary[REPLACED_AT_KEY]) > 0
 
 
 def test_the_second_time_there_is_nothing_to_do(erased: Platform, tondo: Tondo) -> None:
@@ -335,7 +335,7 @@ def test_a_backup_outlives_an_erasure_that_is_killed(
     with pytest.raises(KeyboardInterrupt):
         erase_in_backups(platform, lambda home: {"rows": 1, "left": []}, lambda *_: None)
     monkeypatch.undo()
-    assert len(backups_in(folder)) == (2 if step == 2 else 1)
+    assert len(list_backups(folder)) == (2 if step == 2 else 1)
 
 
 def test_where_there_is_nothing_that_is_proven_too(empty: Platform, tondo: Tondo) -> None:

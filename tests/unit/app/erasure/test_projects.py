@@ -30,7 +30,7 @@ from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.resources import make
 from tondo.app.erasure import routes as erasure_routes
 from tondo.app.erasure.routes import erasures
-from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService
@@ -120,7 +120,7 @@ def test_erasing_across_projects_is_an_explicit_choice(
     assert planned["tables"] == ["lake.ann_taps", "lake.labels"]
     assert planned["predictionLogs"] == ["lake.predictions_risk"]
     with pytest.raises(Conflict, match="projects ann, bob"):
-        erase(shared, library, subject_of(library, "ann_card", {"card": KEY}), lambda *_: None)
+        erase(shared, library, parse_subject(library, "ann_card", {"card": KEY}), lambda *_: None)
     refused = tondo(*ERASE)
     assert (refused.code, "projects ann, bob" in refused.err) == (1, True)
     changed = {name for name, _ in digests(home).items() ^ before.items()}

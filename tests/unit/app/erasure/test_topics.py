@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import tondo
 from tests.support.features.memory_topic import AT, MemoryReader, Topic
 from tondo.app.erasure.service.erasing import erase
-from tondo.app.erasure.service.job import subject_of
+from tondo.app.erasure.service.job import parse_subject
 from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.installation.compose import platform_at
 from tondo.app.streams.service import feeds
@@ -75,7 +75,7 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, 
             feed.step()
     if place != "log":
         land()
-    subject = subject_of(platform.library(), "buyer", {"buyer": keys[0]})
+    subject = parse_subject(platform.library(), "buyer", {"buyer": keys[0]})
     assert erase(platform, platform.library(), subject, lambda *_: None)["complete"]
     land()
     letters = platform.lake().scan("lake.orders_dead_letters").to_pylist()

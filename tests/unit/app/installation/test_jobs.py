@@ -18,10 +18,10 @@ from tondo.app.installation.jobs.ray_jobs import (
     delete_job,
     failure,
     follow,
-    open_jobs,
     stop,
     stop_chores,
     submit,
+    unfinished_jobs,
 )
 
 
@@ -128,7 +128,7 @@ def test_the_exit_code_says_whether_a_job_may_succeed_later(code: Any, transient
 def test_a_failing_dashboard_is_unavailable(status: int) -> None:
     """Like one that is gone, whatever it answers."""
     with answering(lambda *_: (status, b"")) as url, pytest.raises(Unavailable, match=url):
-        open_jobs(Cluster("x", "127.0.0.1:1", url, "/home", {}))
+        unfinished_jobs(Cluster("x", "127.0.0.1:1", url, "/home", {}))
 
 
 @pytest.mark.parametrize("variable", ["RAY_ADDRESS", "RAY_API_SERVER_ADDRESS"])

@@ -42,7 +42,7 @@ def test_a_source_cannot_take_a_derived_table(table: str) -> None:
 
 
 @pytest.mark.parametrize("table", DERIVED)
-def test_a_derived_table_cannot_take_that_of_a_source(table: str) -> None:
+def test_a_derived_table_cannot_reuse_a_source_table(table: str) -> None:
     """The project that came first can still apply its source."""
     _apply("bob", source("first", table))
     with pytest.raises(

@@ -15,7 +15,7 @@ from tests.unit.conftest import Exporter
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.resources import make
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.serving.models.desired import DesiredState, load_state
 from tondo.serving.web.access import FileKeys
 
@@ -57,7 +57,7 @@ def test_no_pattern_reaches_another_project(teams: TwoProjects) -> None:
     expected[create(teams, GARDEN, name="ci", role="owner")] = []
     with teams.platform.catalog() as catalog:
         projects = projects_by_subject(catalog.resources(*SERVED_KINDS))
-    replica = make_replica(teams.platform, Exporter())
+    replica = create_replica(teams.platform, Exporter())
     replica.set_models(DesiredState(generation=1, projects=projects))
     keys, paths = replica.app.handler.keys, [*PATHS["shop"], *PATHS["garden"], "/v1/models"]
     for header, own in expected.items():

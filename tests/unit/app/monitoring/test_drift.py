@@ -12,7 +12,7 @@ import pytest
 from tests.support.logged import logged
 from tests.support.training.learnable_flights import MINUTE, START
 from tests.unit.conftest import create_table, times
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, StoredResource, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
 from tondo.app.control.client import control
@@ -50,7 +50,7 @@ from tondo.app.monitoring.service.segments import reference_rows
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import compatible_versions
-from tondo.app.runs.service.training import run_here
+from tondo.app.runs.service.training import run_in_process
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
 from tondo.features.offline.join import join_table
@@ -143,7 +143,7 @@ def platform(tmp_path_factory: pytest.TempPathFactory) -> Platform:
     loaded = load_path(root / "shop")
     with control(made, "test") as commands:
         commands.ask("apply", apply_arguments(loaded.resources, [loaded.project]))
-    run_here(made, RunRequest(FAMILY, {}, promote=True), no_progress)
+    run_in_process(made, RunRequest(FAMILY, {}, promote=True), no_progress)
     return made
 
 
@@ -272,7 +272,7 @@ def test_a_rule_cools_down_after_its_own_run(platform: Platform, stormy: DriftRe
 def _record(platform: Platform, name: str, why: str) -> None:
     spec = {"model": FAMILY, "why": why}
     with control(platform, "test") as commands:
-        data = {"name": name, "spec": spec, "status": status_data(Status(1, "Succeeded"))}
+        data = {"name": name, "spec": spec, "status": serialize_status(Status(1, "Succeeded"))}
         commands.ask("record_run", data)
 
 
@@ -317,7 +317,7 @@ def test_a_model_learns_from_what_another_was_served(platform: Platform) -> None
     log |= {"request_id": answers.column("answer"), "at": answers.column("departed_at")}
     log |= {output.column: answers.column(output.column) for output in plan.outputs}
     create_table(lake, table_name(FAMILY), pa.table(log))
-    result = run_here(platform, RunRequest("flights.served", {}), no_progress)
+    result = run_in_process(platform, RunRequest("flights.served", {}), no_progress)
     assert (result["version"], result["metrics"]["auc"] > 0.5) == (1, True)
 
 

@@ -44,7 +44,7 @@ from tondo.training.package.baseline import (
     with_codes,
 )
 from tondo.training.package.columns import OTHER, MatrixColumn, frequent_texts
-from tondo.training.package.samples import rows_of
+from tondo.training.package.samples import to_serving_rows
 
 Draw = Callable[[np.random.Generator, int], Any]
 SPEC = MonitorSpec(family="flights.arrival_delay")
@@ -217,7 +217,7 @@ def test_segments_have_ranges_of_their_own(package: Package) -> None:
 def test_replicas_count_the_same(package: Package) -> None:
     """Although the model reads an unknown text as a missing one, with the same answer."""
     rows, manifest, runtime = changed_rows(), package.manifest, package.open_runtime()
-    matrix = package.prepare(rows_of(package.plan, rows))
+    matrix = package.prepare(to_serving_rows(package.plan, rows))
     scores = runtime.predict(matrix)
     assert scores.tolist() == runtime.predict(package.prepare_table(rows)).tolist()
     watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)

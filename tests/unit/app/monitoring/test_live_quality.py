@@ -14,7 +14,12 @@ from tests.support.training.learnable_flights import START
 from tests.support.training.made_packages import store
 from tests.unit.conftest import create_table, times
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import CANARY, Candidate, RolloutProgress, status_of
+from tondo.app.catalog.deployment_status import (
+    CANARY,
+    Candidate,
+    RolloutProgress,
+    status_from_progress,
+)
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.prediction_table import LakePredictions, prediction_tables
 from tondo.app.deployments.service.rollouts import check_outcomes
@@ -194,7 +199,9 @@ def begin(platform: Platform, served: int, new: int) -> None:
         spec = {"family": FAMILY, "rollout": {}}
         catalog.write([Put(make("Deployment", "fraud", spec), stored.version)])
         progress = RolloutProgress(phase=CANARY, began=START, **course)
-        catalog.set_status("Deployment", "fraud", status_of(progress, START, stored.status))
+        catalog.set_status(
+            "Deployment", "fraud", status_from_progress(progress, START, stored.status)
+        )
 
 
 @pytest.mark.parametrize(("served", "new", "phase"), [(2, 1, "RolledBack"), (1, 2, "Canary")])

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tondo.app.automation.service.chores import Chores, MonitorScheduler
+from tondo.app.automation.service.chores import MonitorScheduler, PeriodicTasks
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Catalog
@@ -113,7 +113,7 @@ def test_runs_are_found_by_name_and_phase(catalog: Catalog) -> None:
         "a.b-1",
         "a.b-2",
     ]
-    found = catalog.in_phase("Run", "Running", "Pending")
+    found = catalog.list_by_phase("Run", "Running", "Pending")
     assert [run.resource.name for run in found] == ["a.b-1", "a.bc-1"]
 
 
@@ -127,7 +127,7 @@ def test_work_begins_at_intervals() -> None:
             raise Unavailable("the dashboard does not answer", "")
         return True
 
-    chores = Chores(clock, {"MaintainLake": (100, start)})
+    chores = PeriodicTasks(clock, {"MaintainLake": (100, start)})
     counts = [(chores(), clock.advance(5))[0] for _ in range(60)]
     assert started == [25, 125, 225]
     assert [count for count in counts if count] == [{"MaintainLake": 1}] * 2
@@ -136,7 +136,7 @@ def test_work_begins_at_intervals() -> None:
 def test_work_that_is_still_at_it_is_no_action() -> None:
     """What was not started is not told: the control loop counts actions, and none is no count."""
     clock = ManualClock(0)
-    chores = Chores(clock, {"MaintainLake": (100, lambda: False)})
+    chores = PeriodicTasks(clock, {"MaintainLake": (100, lambda: False)})
     clock.advance(25)
     assert chores() == {}
 
@@ -144,4 +144,4 @@ def test_work_that_is_still_at_it_is_no_action() -> None:
 def test_never_is_never() -> None:
     """An interval of 0 switches it off."""
     clock = ManualClock(10**15)
-    assert Chores(clock, {"MaintainLake": (0, lambda: True)})() == {}
+    assert PeriodicTasks(clock, {"MaintainLake": (0, lambda: True)})() == {}

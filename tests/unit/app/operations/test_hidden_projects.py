@@ -17,7 +17,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.resources import Resource, make
 from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
-from tondo.app.data.service.served_log import logged_row
+from tondo.app.data.service.served_log import find_logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations.declaring import Operation, local_identity
@@ -290,9 +290,9 @@ def test_a_request_id_of_a_hidden_model_is_not_found() -> None:
     """The error is that of an unknown id."""
     platform = open_platform()
     observe(platform, "text", "shop")
-    assert logged_row(platform.lake(), "r1", lambda family: True).num_rows == 1
+    assert find_logged_row(platform.lake(), "r1", lambda family: True).num_rows == 1
     with pytest.raises(NotFound, match="request 'r1' not found"):
-        logged_row(platform.lake(), "r1", lambda family: False)
+        find_logged_row(platform.lake(), "r1", lambda family: False)
 
 
 @pytest.mark.parametrize("kind", ["views", "Deployment", "views, services and sources", ""])

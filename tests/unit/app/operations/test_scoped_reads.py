@@ -17,9 +17,9 @@ from tests.support.app.two_projects import TwoProjects
 from tests.support.genai_gateway.spending import spent
 from tests.support.logged import bare, logged
 from tests.unit.conftest import Bench, create_table, json_lines
-from tondo.app.access.hints import ASK_OPERATOR, hint_for, required_role_for_hint
+from tondo.app.access.hints import ASK_OPERATOR, adapt_hint_to_role, required_role_for_hint
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api.application import GROUPS
+from tondo.app.api.application import ROUTE_GROUPS
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
@@ -35,7 +35,7 @@ from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.project_lookup import SUBJECTS
-from tondo.app.operations.reach import role_for
+from tondo.app.operations.reach import required_role_for_kind
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
 from tondo.genai_gateway.records.audit import AuditFile
@@ -68,7 +68,7 @@ def test_only_the_audit_check_needs_a_role_in_all_projects() -> None:
     """A new read-only route has to be scoped to projects, too."""
     unscoped = [
         path
-        for group in GROUPS
+        for group in ROUTE_GROUPS
         for (method, path), needs in group.needs.items()
         if (method == "GET" or needs.role is Role.VIEWER)
         and needs.scope is Scope.EVERYWHERE
@@ -277,15 +277,15 @@ def test_metrics_are_those_of_the_own_streams(teams: TwoProjects) -> None:
 )
 def test_a_hint_says_whom_to_ask(role: Role, hint: str, adapted: str) -> None:
     """An operator always gets the hint as it is."""
-    assert hint_for(Identity("ann", {"shop": role}), hint, "shop") == adapted
-    assert hint_for(Identity("root", {"*": Role.OPERATOR}), hint) == hint
+    assert adapt_hint_to_role(Identity("ann", {"shop": role}), hint, "shop") == adapted
+    assert adapt_hint_to_role(Identity("root", {"*": Role.OPERATOR}), hint) == hint
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_hint_to_delete_needs_the_role_that_the_api_checks(kind: str) -> None:
     """A developer is told to ask an owner before the API refuses them."""
     for verb in ("delete", "undo"):
-        assert required_role_for_hint(f"Run: tondo {verb} {kind}/a") is role_for(kind)
+        assert required_role_for_hint(f"Run: tondo {verb} {kind}/a") is required_role_for_kind(kind)
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ from tests.support.loopback import on_port
 from tondo.app.access.roles import ROLES, Role
 from tondo.app.api import ray_jobs
 from tondo.app.api.agents.tools import TOOLS
-from tondo.app.api.application import GROUPS, build_app
+from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
@@ -174,7 +174,9 @@ def team(
 ) -> Iterator[Team]:
     """The control API runs without Ray, so it trains in its own process."""
     shutil.copytree(world / "home", tondo_home)
-    monkeypatch.setattr(training, "start", partial(training.run_here, advance=lambda *_: None))
+    monkeypatch.setattr(
+        training, "start", partial(training.run_in_process, advance=lambda *_: None)
+    )
     platform = open_platform()
     app = build_app(platform)
     with on_port(app) as port, open_run(platform, OWN.run):
@@ -254,7 +256,7 @@ def test_every_changing_operation_and_route_has_a_case(tondo: Tondo) -> None:
     operations = [tool.operation for tool in TOOLS.values()]
     assert covered == {each.name for each in operations if each.changes}
     declared = {(each.method, each.path) for each in operations}
-    routes = {route for group in GROUPS for route in group.needs if route[0] != "GET"}
+    routes = {route for group in ROUTE_GROUPS for route in group.needs if route[0] != "GET"}
     assert {path for _, path in routes - declared} == SESSION_ROUTES
     console = (route for part in (actions, observation_pages, pages) for route in part.routes.needs)
     assert {path for method, path in console if method != "GET"} == FORMS.keys()
@@ -379,7 +381,7 @@ def test_no_listing_or_page_names_another_team(team: Team) -> None:
     """These are all routes and pages that can be read without naming a resource."""
     kinds = ("Deployment", "FeatureView", "Project", "Quota", "Run", "Source")
     paths = [f"/api/v1/resources/{kind}" for kind in kinds]
-    routes = [("/api/v1", group) for group in GROUPS]
+    routes = [("/api/v1", group) for group in ROUTE_GROUPS]
     routes += [(CONSOLE_PATH, part.routes) for part in (pages, observation_pages)]
     for prefix, group in routes:
         paths += [prefix + p for method, p in group.needs if method == "GET" and "{" not in p]

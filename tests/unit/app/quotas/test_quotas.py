@@ -12,7 +12,7 @@ from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog
@@ -20,7 +20,7 @@ from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
-from tondo.app.operations.reach import ChangePermissions, role_for
+from tondo.app.operations.reach import ChangePermissions, required_role_for_kind
 from tondo.app.runs.service.training_quota import TrainingQuotas, check_training_quota, with_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
@@ -113,12 +113,15 @@ def test_an_invalid_quota_is_rejected(spec: dict[str, Any]) -> None:
 
 def test_only_operators_change_quotas() -> None:
     """The owner of a project could otherwise raise its own."""
-    assert (role_for("Quota"), role_for("Project")) == (Role.OPERATOR, Role.OWNER)
+    assert (required_role_for_kind("Quota"), required_role_for_kind("Project")) == (
+        Role.OPERATOR,
+        Role.OWNER,
+    )
     own = replace(_quota(deployments=9), project="shop")
     assert next(ChangePermissions([own]).needs(own)) == (Role.OPERATOR, EVERYWHERE), (
         "they hold for all"
     )
-    assert role_for("Run") is Role.OPERATOR, "their hours count"
+    assert required_role_for_kind("Run") is Role.OPERATOR, "their hours count"
 
 
 @pytest.fixture
@@ -181,7 +184,9 @@ def test_a_quota_shows_what_is_used(platform: Platform) -> None:
     _trained(platform, 1, "Succeeded", 5_400, _quota(trainings=3))
     _trained(platform, 2, "Running", 0, *_deployments(1, "books"))
     with platform.catalog() as catalog:
-        shown = document_of(with_usage(platform, catalog.get("Quota", "teams")))["status"]["used"]
+        shown = to_resource_document(with_usage(platform, catalog.get("Quota", "teams")))["status"][
+            "used"
+        ]
         project = catalog.get("ModelFamily", FAMILY).resource.project
     none = {"trainings": 0, "cpuHours": 0.0, "gpuHours": 0.0}
     assert {row["project"]: row for row in shown} == {

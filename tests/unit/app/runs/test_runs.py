@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support.app.released_home import unpacked
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.run_status import run_status
 from tondo.app.control.client import control
 from tondo.app.errors import Cancelled
@@ -21,15 +21,15 @@ from tondo.app.installation.table_size import TableSize
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.run_folder import (
+    as_interruption,
     cancellable,
+    claim_outcome,
     commit,
     hold_run_lock,
-    interruption,
     is_run_active,
-    settle,
 )
 from tondo.app.runs.service.runs import runs
-from tondo.app.runs.service.training import local_training_reason, run_here
+from tondo.app.runs.service.training import local_training_reason, run_in_process
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -55,8 +55,8 @@ def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Platform:
 
 def test_the_first_to_decide_decides(tmp_path: Path) -> None:
     """A run that registers cannot be cancelled any more, and a cancelled one cannot register."""
-    assert (settle(tmp_path / "a"), settle(tmp_path / "a", "robin")) == ("", "")
-    assert settle(tmp_path / "b", "robin") == settle(tmp_path / "b", "kim") == "robin"
+    assert (claim_outcome(tmp_path / "a"), claim_outcome(tmp_path / "a", "robin")) == ("", "")
+    assert claim_outcome(tmp_path / "b", "robin") == claim_outcome(tmp_path / "b", "kim") == "robin"
     before = signal.getsignal(signal.SIGINT)
     with cancellable(tmp_path / "a"):
         commit(tmp_path / "a")
@@ -68,7 +68,7 @@ def test_the_first_to_decide_decides(tmp_path: Path) -> None:
 
 def test_cancelling_interrupts_what_the_run_waits_for(tmp_path: Path) -> None:
     """The run ends although it does nothing that would notice."""
-    settle(tmp_path, "robin")
+    claim_outcome(tmp_path, "robin")
     with pytest.raises(Cancelled, match="by robin"), cancellable(tmp_path):
         signal.pause()
 
@@ -76,11 +76,11 @@ def test_cancelling_interrupts_what_the_run_waits_for(tmp_path: Path) -> None:
 def test_an_interruption_is_recognized_in_disguise(tmp_path: Path) -> None:
     """Ray turns Ctrl-C into an error of its own; whatever follows a cancellation is one."""
     disguised = SystemError("returned a result with an exception set")
-    assert interruption(tmp_path, disguised) is None
+    assert as_interruption(tmp_path, disguised) is None
     disguised.__cause__ = SystemExit(0)
-    assert isinstance(interruption(tmp_path, disguised), KeyboardInterrupt)
-    settle(tmp_path, "robin")
-    assert isinstance(interruption(tmp_path, ValueError()), Cancelled)
+    assert isinstance(as_interruption(tmp_path, disguised), KeyboardInterrupt)
+    claim_outcome(tmp_path, "robin")
+    assert isinstance(as_interruption(tmp_path, ValueError()), Cancelled)
 
 
 def test_a_killed_run_is_not_at_work(tmp_path: Path) -> None:
@@ -106,10 +106,10 @@ def test_a_cancelled_run_registers_nothing(platform: Platform, tondo: Any) -> No
 
     def cancel(step: str, done: int, total: int) -> None:
         if step == "evaluate":
-            settle(platform.home.training / "mine", "robin")
+            claim_outcome(platform.home.training / "mine", "robin")
 
     with pytest.raises(Cancelled):
-        run_here(platform, RunRequest(FAMILY, {"rounds": "1"}, run_id="mine"), cancel)
+        run_in_process(platform, RunRequest(FAMILY, {"rounds": "1"}, run_id="mine"), cancel)
     newest = runs(platform)[0]
     assert (newest["run"], newest["phase"]) == ("mine", "Cancelled")
     assert newest["message"] == "cancelled by robin"
@@ -122,7 +122,9 @@ def test_a_failed_run_says_what_went_wrong(platform: Platform) -> None:
     (model,) = platform.home.root.parent.glob("models/*/model.py")
     model.write_text(model.read_text() + FAILING)
     with pytest.raises(Exception, match="3 unknown colours"):
-        run_here(platform, RunRequest(FAMILY, {}, run_id="mine"), lambda step, done, total: None)
+        run_in_process(
+            platform, RunRequest(FAMILY, {}, run_id="mine"), lambda step, done, total: None
+        )
     error = read_error(platform.home.training / "mine")
     assert error is not None
     assert "3 unknown colours" in error.what
@@ -133,7 +135,9 @@ def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> N
     """A run that was killed is not shown as running, neither as a run nor as a resource."""
     spec, folder = {"model": FAMILY}, platform.home.training / "killed"
     folder.mkdir()
-    status = status_data(run_status("Running", "training", platform.clock.now(), {"by": "kim"}))
+    status = serialize_status(
+        run_status("Running", "training", platform.clock.now(), {"by": "kim"})
+    )
     with control(platform, "test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": spec, "status": status})
     with hold_run_lock(folder):

@@ -16,7 +16,7 @@ import pytest
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import Exporter, times
 from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
-from tondo.app.cluster.service.replica import make_replica
+from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
@@ -259,7 +259,7 @@ def test_a_side_is_served_and_predicted_by_its_own_keys(
     materialize(platform, ITEM, Q, lambda *_: None)
     digest = version.package("item")
     wanted = DesiredModel("items", 1, str(platform.artifacts().path(digest)), digest)
-    replica = make_replica(platform, Exporter())
+    replica = create_replica(platform, Exporter())
     replica.set_models(DesiredState((wanted,)))
     asked = {"rows": [{"entities": {"item_id": key}} for key in ITEMS]}
     answer = replica.predictor.predict("items", asked, "r")

@@ -10,7 +10,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.errors import TondoError
-from tondo.app.runs.service.run_folder import interruption
+from tondo.app.runs.service.run_folder import as_interruption
 from tondo.app.runs.service.user_errors import user_errors
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -95,7 +95,7 @@ def test_an_exit_after_ctrl_c_stays_an_interruption(tmp_path: Path, module: str,
     """Ray's signal handler exits from inside the user's step, and so may the step itself."""
     with pytest.raises(SystemExit) as raised, user_errors(tmp_path):
         exec(compile(code, str(tmp_path / "model.py"), "exec"), {"__name__": module})
-    assert isinstance(interruption(tmp_path, raised.value), KeyboardInterrupt)
+    assert isinstance(as_interruption(tmp_path, raised.value), KeyboardInterrupt)
 
 
 def test_a_traceback_from_another_process_is_read(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import tondo as python_api
 from tests.support.app.released_home import unpacked
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.specs import QuotaSpec
@@ -89,7 +89,7 @@ def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
     _limit(platform, trainings=1)
     folder = platform.home.training / "killed"
     folder.mkdir()
-    status = status_data(run_status("Running", "training", platform.clock.now(), {}))
+    status = serialize_status(run_status("Running", "training", platform.clock.now(), {}))
     with hold_run_lock(folder), control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
         assert "1 of 1" in TrainingQuotas(platform).over(FAMILY)
@@ -122,7 +122,7 @@ def test_the_hours_of_a_killed_training_count(platform: Platform) -> None:
     _limit(platform, gpu_hours=1)
     folder = platform.home.training / "killed"
     folder.mkdir()
-    status = status_data(run_status("Running", "training", platform.clock.now(), {}))
+    status = serialize_status(run_status("Running", "training", platform.clock.now(), {}))
     with control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
     with track_usage(folder / USAGE_FILE):

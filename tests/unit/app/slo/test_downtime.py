@@ -20,14 +20,14 @@ from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_of
+from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_from_progress
 from tondo.app.catalog.platform_parts import PREDICTORS
 from tondo.app.catalog.resources import make
 from tondo.app.diagnostics.commands.top_page import render_plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.slo.policy.downtime import find_downtime
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period, percent
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, Period, SloCounts, percent
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
@@ -70,7 +70,7 @@ def test_each_request_counts_once_however_reports_are_read(tmp_path: Path, seed:
             ledger = SloLedger(tmp_path / "levels.db")
         ledger.observe(random.choice(history[-3:]), now)
     ledger.observe(history[-1], now)
-    assert ledger.recent_counts(WINDOW, now) == {MODEL: Counts(**(totals["a"] + totals["b"]))}
+    assert ledger.recent_counts(WINDOW, now) == {MODEL: SloCounts(**(totals["a"] + totals["b"]))}
     assert ledger.coverage(now).downtime == []
 
 
@@ -87,7 +87,9 @@ class Shop:
         with platform.catalog_writer("a test") as catalog:
             steady = RolloutProgress(phase="Steady", serving=Candidate(1, "a"))
             before = catalog.get("Deployment", "fraud").status
-            catalog.set_status("Deployment", "fraud", status_of(steady, self.start, before))
+            catalog.set_status(
+                "Deployment", "fraud", status_from_progress(steady, self.start, before)
+            )
         monkeypatch.setattr(Platform, "cluster", lambda _: object() if self.is_running else None)
 
     def serve(self, name: str, length: int, answered: int, failed: int = 0) -> None:
@@ -165,7 +167,7 @@ def test_the_budget_never_contradicts_the_availability(seed: int) -> None:
         answered, failed, estimated = (random.choice([0, 3, 70, 900_001]) for _ in range(3))
         downtime = random.choice([0, SECOND, HOUR, DAY])
         estimated *= bool(downtime)
-        period = Period(Counts(answered, failed + estimated), WINDOW, estimated, downtime)
+        period = Period(SloCounts(answered, failed + estimated), WINDOW, estimated, downtime)
         promised = random.choice([0.99, 0.999, 0.9999])
         if (used := period.spent(promised)) is not None:
             known += 1
@@ -197,7 +199,7 @@ def test_time_that_nobody_has_observed_is_unknown(served: Shop) -> None:
     now = served.clock.now()
     served.ledger.observe([door("first", served.start, now, 3_600)], now)
     assert served.slo()["hour"]["availability"] == 1
-    assert served.ledger.recent_counts(RECENT, now) == {MODEL: Counts(3_600)}
+    assert served.ledger.recent_counts(RECENT_WINDOW, now) == {MODEL: SloCounts(3_600)}
 
 
 def test_the_table_shows_downtime_apart(applied: Path, tondo: Any) -> None:

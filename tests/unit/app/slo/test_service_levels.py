@@ -14,9 +14,9 @@ from tondo.app.client.opening import open as tondo_at
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import (
-    RECENT,
+    RECENT_WINDOW,
     WINDOW,
-    Counts,
+    SloCounts,
     budget_usage,
     is_budget_exhausted,
 )
@@ -37,7 +37,7 @@ def test_the_ledger_adds_what_is_new(tmp_path: Path, ledger: SloLedger) -> None:
     ledger.add({"a": {"fraud": (10, 1, 2)}, "b": {"fraud": (5, 0, 0), "eta": (1, 0, 0)}}, NOW)
     ledger = SloLedger(tmp_path / "levels.db")
     ledger.add({"a": {"fraud": (12, 2, 2)}, "c": {"fraud": (1, 0, 1)}}, NOW + MINUTE)
-    assert ledger.since(NOW) == {"fraud": Counts(18, 2, 3), "eta": Counts(1, 0, 0)}
+    assert ledger.since(NOW) == {"fraud": SloCounts(18, 2, 3), "eta": SloCounts(1, 0, 0)}
 
 
 def test_the_ledger_merges_and_forgets_old_rows(ledger: SloLedger) -> None:
@@ -45,10 +45,10 @@ def test_the_ledger_merges_and_forgets_old_rows(ledger: SloLedger) -> None:
     for number in range(1, 25):
         ledger.add({"a": {"fraud": (number, 0, 0)}}, NOW + number * 5 * MINUTE)
     ledger.add({"a": {"fraud": (25, 0, 0)}}, NOW + 3 * DAY)
-    assert ledger.since(NOW) == {"fraud": Counts(25, 0, 0)}
-    assert ledger.since(NOW + HOUR) == {"fraud": Counts(14, 0, 0)}
+    assert ledger.since(NOW) == {"fraud": SloCounts(25, 0, 0)}
+    assert ledger.since(NOW + HOUR) == {"fraud": SloCounts(14, 0, 0)}
     ledger.add({"a": {"fraud": (26, 0, 0)}}, NOW + 91 * DAY)
-    assert ledger.since(0) == {"fraud": Counts(2, 0, 0)}
+    assert ledger.since(0) == {"fraud": SloCounts(2, 0, 0)}
 
 
 def test_what_is_added_up_follows(ledger: SloLedger) -> None:
@@ -56,11 +56,11 @@ def test_what_is_added_up_follows(ledger: SloLedger) -> None:
     for number in range(1, 100):
         now = NOW + number * 7 * MINUTE
         ledger.add({"a": {"fraud": (number, 0, 0)}}, now)
-        for length, step in ((RECENT, 5 * MINUTE), (WINDOW, HOUR)):
+        for length, step in ((RECENT_WINDOW, 5 * MINUTE), (WINDOW, HOUR)):
             (found,) = ledger.recent_counts(length, now).values()
             least, most = (ledger.since(now - back)["fraud"] for back in (length, length + step))
             assert least.answered <= found.answered <= most.answered
-    assert ledger.recent_counts(RECENT, now + DAY) == {}
+    assert ledger.recent_counts(RECENT_WINDOW, now + DAY) == {}
 
 
 def test_nothing_is_measured_before_the_first_request(ledger: SloLedger) -> None:
@@ -71,17 +71,17 @@ def test_nothing_is_measured_before_the_first_request(ledger: SloLedger) -> None
 @pytest.mark.parametrize(
     ("counts", "availability", "share"),
     [
-        (Counts(99_950, 50), 0.999, 0.5),
-        (Counts(99_800, 200), 0.999, 2.0),
-        (Counts(10, 0), 0.999, 0.0),
-        (Counts(10, 1), 0.999, None),
-        (Counts(0, 10), 0.999, 1_000.0),
-        (Counts(), 0.999, None),
-        (Counts(1_000, 20), 1.0, 20.0),
+        (SloCounts(99_950, 50), 0.999, 0.5),
+        (SloCounts(99_800, 200), 0.999, 2.0),
+        (SloCounts(10, 0), 0.999, 0.0),
+        (SloCounts(10, 1), 0.999, None),
+        (SloCounts(0, 10), 0.999, 1_000.0),
+        (SloCounts(), 0.999, None),
+        (SloCounts(1_000, 20), 1.0, 20.0),
     ],
 )
 def test_a_budget_is_a_share_of_the_requests(
-    counts: Counts, availability: float, share: float | None
+    counts: SloCounts, availability: float, share: float | None
 ) -> None:
     """A few failures among few requests are not judged, but an outage is."""
     found = budget_usage(counts, availability)

@@ -17,7 +17,7 @@ import tondo.features as f
 from tondo.features import Source
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 
 
 def test_a_streamed_source_says_when_an_event_became_known() -> None:
@@ -198,7 +198,9 @@ def test_a_request_view_is_tried_on_one_request() -> None:
 def test_a_numpy_scalar_on_the_left_is_a_plain_number(name: str, number: Any) -> None:
     """Thresholds often come from NumPy, as in ``np.median(amounts) < col("x")``."""
     apply = getattr(operator, name)
-    assert structure(apply(number, f.col("x"))) == structure(apply(number.item(), f.col("x")))
+    assert structural_key(apply(number, f.col("x"))) == structural_key(
+        apply(number.item(), f.col("x"))
+    )
 
 
 @pytest.mark.parametrize(

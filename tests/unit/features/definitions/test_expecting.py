@@ -22,7 +22,7 @@ from tondo.features import (
     last,
     query_time,
 )
-from tondo.features.offline.ingest import REASON, ingest
+from tondo.features.offline.ingest import REASON_COLUMN, ingest
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.log import Event
 from tondo.features.stream.screen import EventClassifier
@@ -69,8 +69,8 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     block = EventClassifier(made, 0, quarantined={})(events)
     expected = [f"not as expected: {reason}" for reason in REASONS if reason]
     letters = lake.scan("lake.sales_dead_letters")
-    assert sorted(letters[REASON].to_pylist()) == sorted(expected)
-    assert block.letters("s")[REASON].to_pylist() == expected
+    assert sorted(letters[REASON_COLUMN].to_pylist()) == sorted(expected)
+    assert block.letters("s")[REASON_COLUMN].to_pylist() == expected
     accepted = [row["amount"] for row, why in zip(ROWS, REASONS, strict=True) if keep or not why]
     assert lake.scan("lake.sales")["amount"].to_pylist() == accepted
     assert block.accepted["amount"].to_pylist() == accepted

@@ -13,7 +13,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.features import DefinitionError, Entity, FeatureView, Source, count, days, last
-from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.language.expressions import col
 from tondo.features.offline.iceberg import IcebergLake
@@ -81,7 +81,7 @@ def test_a_model_learns_from_the_latest_facts(tmp_path: Path) -> None:
         ingest(lake, CUSTOMERS, [file], clock=clock)
         clock.advance(60_000_000)
     rows = spine_table(RISK, lake)
-    spine = build_spine(RISK, rows.scan(rows.latest(), ["id", "bad", ARRIVED]), ())
+    spine = build_spine(RISK, rows.scan(rows.latest(), ["id", "bad", ARRIVAL_COLUMN]), ())
     found = sorted(zip(spine["id"].to_pylist(), spine["__label"].to_pylist(), strict=True))
     assert found == [("a", 0.0), ("b", 0.0), ("b", 1.0), ("c", 1.0)]
 
@@ -97,7 +97,7 @@ def test_a_model_learns_from_the_latest_facts(tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_what_needs_times_is_refused(more: dict[str, Any]) -> None:
+def test_event_options_require_event_time(more: dict[str, Any]) -> None:
     """The error says which column is missing."""
     with pytest.raises(DefinitionError, match="requires event_time="):
         Source("customers", table="lake.customers", **more)

@@ -92,7 +92,7 @@ def test_an_earlier_meaning_keeps_the_features_that_it_was_joined_with() -> None
         ({"schema": {"user": str, "item": int}, "event_time": ""}, "joins= requires event_time"),
     ],
 )
-def test_what_cannot_be_joined_is_refused(options: dict[str, Any], what: str) -> None:
+def test_invalid_joins_are_rejected(options: dict[str, Any], what: str) -> None:
     """With a hint."""
     with pytest.raises(DefinitionError, match=what) as error:
         seen(**options)

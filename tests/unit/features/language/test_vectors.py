@@ -76,7 +76,7 @@ def test_other_lists_are_refused(wrong: Any) -> None:
         (f.count().by("tags"), "cannot group by a column of type list<str>", "Group by"),
     ],
 )
-def test_what_lists_do_not_support_is_said_by_the_definition(
+def test_unsupported_list_aggregations_are_rejected(
     feature: f.Aggregation, what: str, hint: str
 ) -> None:
     """Each refusal names the feature, and what to use instead."""

@@ -12,7 +12,7 @@ import pytest
 import tondo.features as f
 from tests.support.features.durations import ROW, value
 from tondo.features import col, when
-from tondo.features.values.frozen import structure
+from tondo.features.values.frozen import structural_key
 
 X = col("n")
 
@@ -37,7 +37,9 @@ def test_a_wrong_method_gets_a_hint(subject: Any, name: str, hint: str) -> None:
         getattr(subject, name)
     assert hint in pickle.loads(pickle.dumps(error.value)).hint
     assert not hasattr(subject, name)
-    assert structure(pickle.loads(pickle.dumps(copy.deepcopy(subject)))) == structure(subject)
+    assert structural_key(pickle.loads(pickle.dumps(copy.deepcopy(subject)))) == structural_key(
+        subject
+    )
 
 
 @pytest.mark.parametrize(("low", "high", "case"), [(1, 2, 1), (1, 5, 2), (4, 5, 3)])
@@ -74,4 +76,4 @@ def test_the_hints_for_casts_work() -> None:
 
 def test_a_set_of_texts_has_one_order() -> None:
     """Otherwise each process would give the view another fingerprint."""
-    assert structure(X.is_in(set("hgfedcba"))) == structure(X.is_in(list("abcdefgh")))
+    assert structural_key(X.is_in(set("hgfedcba"))) == structural_key(X.is_in(list("abcdefgh")))

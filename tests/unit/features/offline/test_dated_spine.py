@@ -22,7 +22,7 @@ from tondo.features import (
     last,
     resolve,
 )
-from tondo.features.definitions.facts import ALWAYS, ARRIVED, HELD_SINCE
+from tondo.features.definitions.facts import ALWAYS, ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
@@ -116,7 +116,7 @@ def test_an_export_without_times_adds_no_future_entities(tmp_path: Path) -> None
     facts = Source("c", table="lake.c", schema={"b": int})
     lake = lake_of({"l": [("x", 1, 5), ("x", 2, 15)], "r": [("x", 1, 5)]})
     lake.create(source_table(facts))
-    rows = [{"b": b, HELD_SINCE: ALWAYS, ARRIVED: 100} for b in (1, 2)]
+    rows = [{"b": b, VALID_FROM_COLUMN: ALWAYS, ARRIVAL_COLUMN: 100} for b in (1, 2)]
     lake.append(facts.table, pa.Table.from_pylist(rows, source_table(facts).schema))
     entity, dates, out = (
         Entity("b", key="b", type=int),

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.features.stream_processor import NOW, Bench
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.ingest import REASON
+from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET
 from tondo.features.stream import conflicts, landing
 
@@ -52,7 +52,9 @@ def test_only_duplicates_that_differ_are_dead_letters(
         assert processor.stats()["duplicates"] == duplicates > len(expected) > 0
     letters = bench.lake.scan("lake.s_dead_letters")
     assert sorted(letters[OFFSET].to_pylist()) == expected
-    assert set(letters[REASON].to_pylist()) == {"differs from the stored row with the same id"}
+    assert set(letters[REASON_COLUMN].to_pylist()) == {
+        "differs from the stored row with the same id"
+    }
     assert bench.lake.describe("lake.s").rows == len(first)
 
 

@@ -12,12 +12,12 @@ from tests.support.crashes import Crash
 from tests.support.features.stream_poison import DEATHS, POISON, deadly, deaths
 from tests.support.features.stream_processor import FIRST, NOW, OTHER, Bench, bench
 from tondo.features.algebra.state import EntityState
-from tondo.features.offline.ingest import REASON
+from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.attempts import MAX_CRASHES
-from tondo.features.stream.checkpoint import DATA, replace_checkpoint
+from tondo.features.stream.checkpoint import DATA_FILE, replace_checkpoint
 
 __all__ = ["bench"]
 
@@ -40,7 +40,7 @@ def test_an_event_that_kills_is_put_aside(
     assert bench.again().land() == 7
     (letter,) = bench.lake.scan("lake.s_dead_letters").to_pylist()
     assert (letter[OFFSET], letter["x"]) == (3, POISON)
-    assert "died 3 times in a row" in letter[REASON]
+    assert "died 3 times in a row" in letter[REASON_COLUMN]
 
 
 @given(st.lists(st.booleans(), min_size=1, max_size=8))
@@ -125,7 +125,7 @@ def test_an_event_that_another_node_has_taken_in_is_no_culprit(
     assert deaths(bench) == 0
     assert bench.value() == 3
     bench.processor.close()
-    replace_checkpoint(here / "checkpoint", bench.folder / "checkpoint" / DATA)
+    replace_checkpoint(here / "checkpoint", bench.folder / "checkpoint" / DATA_FILE)
     bench.folder = here
     bench.processor = bench._opened()
     assert bench.processor.stats()["quarantined"] == 0

@@ -13,7 +13,7 @@ from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import EventRow, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
-from tondo.features.offline.ingest import REASON
+from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET, source_table
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Head, Version
@@ -163,7 +163,7 @@ def test_an_event_that_cannot_be_computed_becomes_a_dead_letter(
     assert bench.again().land() == 3
     (letter,) = bench.lake.scan("lake.s_dead_letters").to_pylist()
     assert letter[OFFSET] == 1
-    assert "cannot be computed: ValueError: 666" in letter[REASON]
+    assert "cannot be computed: ValueError: 666" in letter[REASON_COLUMN]
 
 
 @pytest.mark.parametrize("names", [("add", "merge"), ("pack_head",), ("dump",)])

@@ -9,7 +9,7 @@ import pytest
 
 from tondo.features import Source
 from tondo.features.errors import DefinitionError
-from tondo.features.offline.ingest import REASON
+from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.stream.log import NO_ROW, Event
 from tondo.features.stream.screen import OUTCOMES, Block, EventClassifier
@@ -74,7 +74,7 @@ def test_a_value_of_another_type_is_malformed(column: str, value: Any) -> None:
     block = screened(ROW, ROW | {column: value}, ROW)
     assert outcomes(block) == ["accepted", "malformed", "accepted"]
     (letter,) = block.letters("s/2").to_pylist()
-    assert column in letter[REASON]
+    assert column in letter[REASON_COLUMN]
     assert letter[OFFSET] == 8
     assert all(letter[name] == ROW[name] for name in ("k", "x", "n", "b") if name != column)
 
@@ -97,7 +97,7 @@ def test_an_event_without_its_time_is_malformed() -> None:
     """It cannot be placed; that it has no available time is no harm."""
     block = screened(ROW | {"at": None}, {})
     assert outcomes(block) == ["malformed"] * 2
-    assert block.letters("s/2").column(REASON).to_pylist() == ["no at", "no at"]
+    assert block.letters("s/2").column(REASON_COLUMN).to_pylist() == ["no at", "no at"]
 
 
 def test_the_edges_of_lateness_and_of_the_future() -> None:
@@ -118,7 +118,7 @@ def test_the_edges_of_lateness_and_of_the_future() -> None:
     declared = block.letters("s/2").column("known").cast(pa.int64()).to_pylist()
     assert [letter[OFFSET] for letter in letters] == [8, 10, 12, 13]
     assert declared[:3] == [NOW + 1, NOW + 3 + 501, NOW + 9_999]
-    assert [letter[REASON] for letter in letters[:2]] == [
+    assert [letter[REASON_COLUMN] for letter in letters[:2]] == [
         "known more than 1ms after at", "known is more than 500µs in the future",
     ]  # fmt: skip
 
@@ -127,7 +127,7 @@ def test_a_quarantined_event_is_malformed() -> None:
     """With the reason that was found when it could not be computed."""
     block = screened(ROW, ROW, quarantined={8: "cannot be computed: why"})
     assert outcomes(block) == ["accepted", "malformed"]
-    assert block.letters("s/2").column(REASON).to_pylist() == ["cannot be computed: why"]
+    assert block.letters("s/2").column(REASON_COLUMN).to_pylist() == ["cannot be computed: why"]
 
 
 def test_a_source_that_cannot_be_streamed_is_refused() -> None:
