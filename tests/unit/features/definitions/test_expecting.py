@@ -102,7 +102,7 @@ def test_wrong_rules_are_refused(rules: Mapping[str, Any], said: str) -> None:
     """When they are defined."""
     with pytest.raises(DefinitionError, match=said):
         source(expect=rules)
-    with pytest.raises(DefinitionError, match="not a valid .+ range"):
+    with pytest.raises(DefinitionError, match=r"not a valid .+ range"):
         Expect(daily=(9, 3))
 
 

@@ -109,7 +109,7 @@ def test_event_options_require_event_time(more: dict[str, Any]) -> None:
 def test_facts_are_not_counted(feature: Any, ttl: int | None) -> None:
     """Every load would be counted again, and a window needs to know when something happened."""
     features = {"x": last(col("bad")) if feature is None else feature}
-    with pytest.raises(DefinitionError, match="has no event_time=, so v(:x)? cannot"):
+    with pytest.raises(DefinitionError, match=r"has no event_time=, so v(:x)? cannot"):
         FeatureView("v", entity=Entity("c", key="id"), source=CUSTOMERS, features=features, ttl=ttl)
 
 
