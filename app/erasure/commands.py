@@ -81,12 +81,12 @@ def erase(
         note(_format_materialize_warning(plan["materializeAgain"]))
     if not yes:
         confirm(f"Erase {name} {', '.join(key)} permanently?")
-    with progress(f"erase {name}") as advance:
+    with progress(f"erase {name}") as report_progress:
         result = erase_everywhere(
             platform(),
             definitions,
             subject,
-            advance,
+            report_progress,
             across_projects=across_projects,
             include=include,
             exclude=exclude,
@@ -122,19 +122,19 @@ def _format_materialize_warning(views: list[str]) -> str:
 
 
 def _format_result(result: ErasureResult) -> str:
-    proof = f"proof {result['erasure']} (saved in erasures/ in the Tondo home)"
+    proof_label = f"proof {result['erasure']} (saved in erasures/ in the Tondo home)"
     if result["nothingToDo"]:
-        return f"nothing to do: no data about this entity was found; {proof}"
+        return f"nothing to do: no data about this entity was found; {proof_label}"
     cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in result["places"]]
-    searched = result["searched"]
-    search = (
-        f"searched {searched['files']:,} files, {searched['bytes']:,} bytes: "
-        f"found in {searched['found']}"
-        if searched["done"]
-        else f"byte-level search skipped: {searched['why']}"
+    key_search = result["searched"]
+    search_summary = (
+        f"searched {key_search['files']:,} files, {key_search['bytes']:,} bytes: "
+        f"found in {key_search['found']}"
+        if key_search["done"]
+        else f"byte-level search skipped: {key_search['why']}"
     )
     lines = align_columns([["PLACE", "NAME", "ROWS", "HOW"], *cells])
-    lines += [search, *(f"LEFT: {left}" for left in result["left"])]
+    lines += [search_summary, *(f"LEFT: {leftover}" for leftover in result["left"])]
     for row in result.get("backups", ()):
         rows = "" if row["rows"] is None else f"{row['rows']:,} rows erased"
         lines.append(f"backup {row['backup']}: {', '.join(filter(None, (rows, row['left'])))}")
@@ -146,6 +146,6 @@ def _format_result(result: ErasureResult) -> str:
         f"to restore other entities' online features, run: tondo features materialize {v}"
         for v in result.get("materializeAgain", ())
     ]
-    lines += [f"remains: {remains}" for remains in result.get("remains", ())]
-    lines += [f"outside: {outside}" for outside in result["outside"]]
-    return "\n".join([*lines, f"{result['rows']:,} rows, events and cells erased; {proof}"])
+    lines += [f"remains: {retention_note}" for retention_note in result.get("remains", ())]
+    lines += [f"outside: {external_note}" for external_note in result["outside"]]
+    return "\n".join([*lines, f"{result['rows']:,} rows, events and cells erased; {proof_label}"])

@@ -17,12 +17,14 @@ routes = Routes("Observations")
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)
 def erasures(platform: PlatformDep, who: Caller) -> list[ErasureRecord]:
     """Lists erasure proofs, newest first."""
-    project_of = subject_project_lookup(platform)
+    get_project = subject_project_lookup(platform)
     can_view = partial(who.may, Role.VIEWER)
     visible_proofs = [
         proof
         for proof in read_proofs(platform.home.erasures)
-        if any(map(can_view, [project_of(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
+        if any(
+            map(can_view, [get_project(f"Entity/{proof['entity']}"), *proof.get("projects", ())])
+        )
     ]
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}

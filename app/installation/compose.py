@@ -108,8 +108,13 @@ class Platform:
     @property
     def lake_location(self) -> LakeLocation:
         """The location of the lake's tables and catalog."""
-        storage, state = self.settings.storage.url.rstrip("/"), self.settings.state.sqlalchemy_uri
-        return LakeLocation(self.home.lake.absolute(), storage and f"{storage}/lake", state)
+        storage_url, state_uri = (
+            self.settings.storage.url.rstrip("/"),
+            self.settings.state.sqlalchemy_uri,
+        )
+        return LakeLocation(
+            self.home.lake.absolute(), storage_url and f"{storage_url}/lake", state_uri
+        )
 
     @property
     def has_lake(self) -> bool:
@@ -157,11 +162,11 @@ class Platform:
         from tondo.features.online.lmdb import CopiedStore
 
         has_object_storage = bool(self.settings.storage.url)
-        copy = CopiedStore(
+        local_copy = CopiedStore(
             self._storage(self.home.outage) if has_object_storage else self.home.outage
         )
-        copy.follow(_COPY_INTERVAL_S)
-        return copy
+        local_copy.follow(_COPY_INTERVAL_S)
+        return local_copy
 
     def upload_outage_snapshots(self) -> None:
         """Uploads the outage snapshots to object storage, if configured, for other nodes."""
@@ -179,18 +184,18 @@ class Platform:
         """Wraps an online store reader in the configured shared cache tiers."""
         from tondo.features.online.tiers import CachedReads
 
-        settings, reads = self.settings.online, store
+        settings, reader = self.settings.online, store
         if settings.cache_actors:
             from tondo.actors.online.feature_cache import CachePool
             from tondo.app.installation.actor_names import cache_actors
 
             names, deadline_s = cache_actors(settings.cache_actors), 2 * settings.deadline_s
-            reads = CachePool(names, store, self.clock, deadline_s=deadline_s)
+            reader = CachePool(names, store, self.clock, deadline_s=deadline_s)
         tier = self.shared_cache()
         if tier is not None:
             ttl_us = int(settings.shared_cache_s * SECOND)
-            reads = CachedReads(reads, tier, self.clock, name="L2", life_us=ttl_us)
-        return reads
+            reader = CachedReads(reader, tier, self.clock, name="L2", life_us=ttl_us)
+        return reader
 
     def shared_cache(self) -> RedisTier | None:
         """Returns the Redis cache shared by all replicas, or None if it is not configured."""
@@ -201,8 +206,8 @@ class Platform:
 
         password_file = settings.cache_redis_password_file
         options = RedisOptions(settings.cache_redis_url, settings.cache_deadline_s, password_file)
-        cluster = functools.partial(connect_cluster, options)
-        return RedisTier(connect(options), prefix=settings.redis_prefix, cluster=cluster)
+        connect_to_cluster = functools.partial(connect_cluster, options)
+        return RedisTier(connect(options), prefix=settings.redis_prefix, cluster=connect_to_cluster)
 
     def cache_actor_reads(self) -> OnlineReads:
         """Returns an online store reader with an in-memory cache, for feature cache actors."""
@@ -219,11 +224,11 @@ class Platform:
         if self.settings.online.store == "embedded":
             return self.online()
         settings = self.settings.online
-        slow_us = int(settings.deadline_s * SECOND) // 4
+        slow_threshold_us = int(settings.deadline_s * SECOND) // 4
         breaker = Breaker(
             self.clock,
             failures=_BREAKER_FAILURES,
-            slow_us=slow_us,
+            slow_us=slow_threshold_us,
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
@@ -263,18 +268,21 @@ class Platform:
         from tondo.training.artifacts import LocalArtifacts
 
         folder = self.home.snapshots / stream / str(partition)
-        local = Snapshots(folder, LocalArtifacts(folder))
+        local_store = Snapshots(folder, LocalArtifacts(folder))
         if not self.settings.storage.url:
-            return local
+            return local_store
         from tondo.features.stream.snapshots import ObjectMarkerStore
         from tondo.training.stored import StoredArtifacts
 
-        files, marks = self._remote_folders(folder / "files"), self._storage(folder / "marks")
-        remote = Snapshots(folder, StoredArtifacts(files), ObjectMarkerStore(marks))
+        files, marker_storage = (
+            self._remote_folders(folder / "files"),
+            self._storage(folder / "marks"),
+        )
+        remote_store = Snapshots(folder, StoredArtifacts(files), ObjectMarkerStore(marker_storage))
         if folder.exists():  # local snapshots that predate object storage
-            remote.copy_latest_from(local)
+            remote_store.copy_latest_from(local_store)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
-        return remote
+        return remote_store
 
     def exchange(self) -> str:
         """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
@@ -286,8 +294,8 @@ class Platform:
         """Deletes exchange files older than ``older_than`` µs, or all of them by default."""
         if self.settings.storage.url:
             cutoff = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
-            exchange = self._storage(self.home.root / _EXCHANGE)
-            exchange.clear(cutoff if older_than else None)
+            exchange_storage = self._storage(self.home.root / _EXCHANGE)
+            exchange_storage.clear(cutoff if older_than else None)
 
     def traces(self) -> Traces | None:
         """Returns this process's tracer, or None if no collector is configured."""
@@ -346,20 +354,20 @@ class Platform:
         if not database.exists():
             yield MemoryGallery(self.clock)
             return
-        with SqlGallery(database, self.clock, read_only=True) as gallery:
-            yield gallery
+        with SqlGallery(database, self.clock, read_only=True) as registry:
+            yield registry
 
-    def catalog_writer(self, who: str) -> Catalog:
-        """Opens the catalog for exclusive writing; ``who`` identifies the lock holder."""
+    def catalog_writer(self, holder: str) -> Catalog:
+        """Opens the catalog for exclusive writing; ``holder`` identifies the lock holder."""
         self.home.make()
-        return Catalog(self.database(self.home.catalog), self.clock, who=who)
+        return Catalog(self.database(self.home.catalog), self.clock, who=holder)
 
-    def gallery_writer(self, who: str) -> SqlGallery:
-        """Opens the model registry for exclusive writing; ``who`` identifies the lock holder."""
+    def gallery_writer(self, holder: str) -> SqlGallery:
+        """Opens the model registry for exclusive writing; ``holder`` identifies the lock holder."""
         self.home.make()
         from tondo.training.gallery.sql import SqlGallery
 
-        return SqlGallery(self.database(self.home.gallery), self.clock, who=who)
+        return SqlGallery(self.database(self.home.gallery), self.clock, who=holder)
 
     def copy_gallery(self, target: Platform) -> None:
         """Copies the model registry to another installation."""
@@ -369,15 +377,15 @@ class Platform:
         if source.exists():
             copy_gallery(source, target.database(target.home.gallery), self.clock)
 
-    def names(self, *spaces: str) -> Names:
+    def names(self, *namespaces: str) -> Names:
         """Returns a resolver for project-relative names in the given namespaces."""
-        kinds = dict.fromkeys(kind for space in spaces for kind in kinds_of(space))
+        kinds = dict.fromkeys(kind for namespace in namespaces for kind in kinds_of(namespace))
         with self.catalog() as catalog:
             return Names(catalog.resources(*kinds, "Project"), self.identity)
 
-    def called(self, space: str, text: str) -> str:
+    def called(self, namespace: str, name: str) -> str:
         """Resolves a user-supplied resource name to its stored name."""
-        return self.names(space).meant(space, text, self.project)
+        return self.names(namespace).meant(namespace, name, self.project)
 
     def resolve_model(self, name: str) -> str:
         """Resolves a project-relative model name to its globally unique name."""
@@ -405,8 +413,8 @@ class Platform:
 
     def active_definitions(self) -> ActiveDefinitions:
         """Returns the current definitions, plus the consumers of superseded view versions."""
-        with self.catalog() as catalog, self.gallery() as gallery:
-            return ActiveDefinitions(self.library(), view_version_consumers(catalog, gallery))
+        with self.catalog() as catalog, self.gallery() as registry:
+            return ActiveDefinitions(self.library(), view_version_consumers(catalog, registry))
 
     def known_views(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""
@@ -424,8 +432,10 @@ class Platform:
 
         lake = self.lake()
         tables = set(lake.tables())
-        untyped = [s for s in library.sources() if s.schema is None and s.table in tables]
-        return library.with_schemas({s.name: with_table_schema(s, lake).columns for s in untyped})
+        untyped_sources = [s for s in library.sources() if s.schema is None and s.table in tables]
+        return library.with_schemas(
+            {s.name: with_table_schema(s, lake).columns for s in untyped_sources}
+        )
 
     def check_source(self, source: Source) -> None:
         """Raises Conflict if an existing table or embedded log does not match the source.
@@ -468,11 +478,13 @@ class Platform:
         return {name: TableSize(table.rows, table.bytes) for name, table in tables.items()}
 
 
-def copy_tables(source: Platform, target: Platform, report: Callable[[str], None]) -> None:
+def copy_tables(source: Platform, target: Platform, report_progress: Callable[[str], None]) -> None:
     """Copies one installation's lake to another, replacing the target's tables."""
     from tondo.features.offline.iceberg import IcebergLake, copy_lake
 
-    copy_lake(IcebergLake(source.lake_location, source.clock), target.lake_location, report)
+    copy_lake(
+        IcebergLake(source.lake_location, source.clock), target.lake_location, report_progress
+    )
 
 
 @functools.cache
@@ -497,10 +509,13 @@ def redis_readers_by_timeout(settings: OnlineSettings) -> list[tuple[int, Online
 
     The maximum wait is twice the timeout, which applies separately to connecting and reading.
     """
-    limits = (limit for limit in _READ_TIMEOUTS_S if limit < settings.deadline_s)
+    timeouts_s = (timeout_s for timeout_s in _READ_TIMEOUTS_S if timeout_s < settings.deadline_s)
     return [
-        (int(2 * limit * SECOND), redis_store(settings.model_copy(update={"deadline_s": limit})))
-        for limit in limits
+        (
+            int(2 * timeout_s * SECOND),
+            redis_store(settings.model_copy(update={"deadline_s": timeout_s})),
+        )
+        for timeout_s in timeouts_s
     ]
 
 
@@ -537,12 +552,12 @@ def _pin_log_backend(folder: Path, settings: StreamSettings) -> None:
     from tondo.features.system.files import read_or_create
 
     is_embedded = settings.log == "embedded"
-    log = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"
+    backend = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"
     was_embedded = (folder / "partitions").exists()  # earlier versions kept no record
-    pinned_log = read_or_create(folder / "kept-by", "embedded" if was_embedded else log)
-    if pinned_log != log:
+    old_backend = read_or_create(folder / "kept-by", "embedded" if was_embedded else backend)
+    if old_backend != backend:
         raise Conflict(
-            f"stream {folder.name!r} has its events in another log: {pinned_log}, not {log}",
+            f"stream {folder.name!r} has its events in another log: {old_backend}, not {backend}",
             "Restore stream.log and stream.log_prefix, or give the source a new stream "
             f"and table. If the stream has never received events, remove {folder}.",
         )
@@ -655,13 +670,15 @@ def _rewrite_paths(platform: Platform, old_home: Path) -> None:
     """
     home = platform.home
     if home.catalog.exists():
-        who = "a command that updates the paths of a moved home"
-        with Catalog(home.catalog, platform.clock, who=who) as catalog:
+        lock_holder = "a command that updates the paths of a moved home"
+        with Catalog(home.catalog, platform.clock, who=lock_holder) as catalog:
             updates = []
-            for stored in catalog.list():
-                origin = stored.resource.origin
+            for stored_resource in catalog.list():
+                origin = stored_resource.resource.origin
                 if (path := _rebase_path(origin, old_home, home.root)) != origin:
-                    updates.append(Put(replace(stored.resource, origin=path), stored.version))
+                    updates.append(
+                        Put(replace(stored_resource.resource, origin=path), stored_resource.version)
+                    )
             catalog.write(updates, actor=f"moved from {old_home}")
     with suppress(DamagedData):  # a replica reports it, and waits for the control loop
         state = load_state(home.serving_state)
@@ -676,6 +693,8 @@ def _rebase_path(old_path: str, old_home: Path, new_home: Path) -> str:
     """Rebases a path onto the new home. Returns ``old_path`` if the new path does not exist."""
     if not old_path:
         return old_path
-    relative = os.path.relpath(Path(old_path).resolve(), old_home.parent.resolve() / old_home.name)
-    path = os.path.normpath(new_home.parent.resolve() / new_home.name / relative)
+    relative_path = os.path.relpath(
+        Path(old_path).resolve(), old_home.parent.resolve() / old_home.name
+    )
+    path = os.path.normpath(new_home.parent.resolve() / new_home.name / relative_path)
     return path if os.path.exists(path) else old_path

@@ -14,9 +14,9 @@ _LOCAL_FILE_SYSTEMS = (
 
 def is_shared(folder: Path) -> bool:
     """Returns whether a folder may be on a network file system. Unknown types count as shared."""
-    path, disk = folder.resolve(), ("", "")
+    path, closest_mount = folder.resolve(), ("", "")
     for mount in psutil.disk_partitions(all=True):
         # If two file systems share a mount point, the later mount hides the earlier one.
-        if path.is_relative_to(mount.mountpoint) and len(mount.mountpoint) >= len(disk[0]):
-            disk = mount.mountpoint, mount.fstype
-    return disk[1] not in _LOCAL_FILE_SYSTEMS
+        if path.is_relative_to(mount.mountpoint) and len(mount.mountpoint) >= len(closest_mount[0]):
+            closest_mount = mount.mountpoint, mount.fstype
+    return closest_mount[1] not in _LOCAL_FILE_SYSTEMS

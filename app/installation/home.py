@@ -15,7 +15,7 @@ class _HomePath:
 
     path: str
 
-    def __get__(self, home: Home, kind: type[Home]) -> Path:
+    def __get__(self, home: Home, owner: type[Home]) -> Path:
         return home.root / self.path
 
 

@@ -75,16 +75,16 @@ def error_from_response(response: Any) -> TondoError:
     """Converts an HTTP error response to the matching TondoError."""
     try:
         problem = response.json()
-        what = str(problem.get("detail") or problem.get("title"))
+        message = str(problem.get("detail") or problem.get("title"))
         hint = str(problem.get("hint", ""))
     except (ValueError, AttributeError):
-        what, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
+        message, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
     error_type = _ERRORS_BY_STATUS.get(response.status_code, AppError)
     if response.status_code == 500:
-        return ServerError(what, hint or "Run: tondo status")
+        return ServerError(message, hint or "Run: tondo status")
     if response.status_code in (429, 502, 503, 504):
         error_type, hint = (
             Unavailable,
             hint or "Try again. If the error persists, run tondo status.",
         )
-    return error_type(what, hint)
+    return error_type(message, hint)

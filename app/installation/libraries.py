@@ -20,8 +20,8 @@ def missing_clients(settings: Settings) -> Iterator[SettingsError]:
     """Yields an error for each setting whose client library is not installed."""
     for setting, module in _required_modules(settings):
         if is_missing(module):
-            what = f"{setting} requires module {module}, which is not installed"
-            yield SettingsError(what, module_install_hint(module))
+            message = f"{setting} requires module {module}, which is not installed"
+            yield SettingsError(message, module_install_hint(module))
 
 
 def required_extras(settings: Settings) -> frozenset[str]:

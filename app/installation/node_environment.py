@@ -17,14 +17,14 @@ def node_environment(settings: Settings) -> dict[str, str]:
     """Returns the environment variables that are common to all cluster nodes."""
     from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
 
-    serving = settings.serving
-    serve = serve_environment(
+    serving_settings = settings.serving
+    serve_variables = serve_environment(
         LOCAL,
-        metrics_port=serving.haproxy_metrics_port,
-        stats_port=serving.haproxy_stats_port,
-        ports=(serving.first_replica_port, serving.last_replica_port),
+        metrics_port=serving_settings.haproxy_metrics_port,
+        stats_port=serving_settings.haproxy_stats_port,
+        ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
     )
-    return {**MULTI_NODE_ENV, **serve, "RAY_USAGE_STATS_ENABLED": "0"}
+    return {**MULTI_NODE_ENV, **serve_variables, "RAY_USAGE_STATS_ENABLED": "0"}
 
 
 def machine_environment(settings: Settings, config: Path | None) -> dict[str, str]:
@@ -35,8 +35,8 @@ def machine_environment(settings: Settings, config: Path | None) -> dict[str, st
     folder = Path(LOCAL)
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.stat().st_uid != os.getuid():
-        what = f"folder {LOCAL} belongs to another user"
-        raise SettingsError(what, "Start Ray as that user, or remove the folder.")
+        message = f"folder {LOCAL} belongs to another user"
+        raise SettingsError(message, "Start Ray as that user, or remove the folder.")
     variables = node_environment(settings)
     # `ray down` stops only the head. With Ray's default timeout, workers exit within a minute.
     del variables[_RECONNECT_TIMEOUT_VARIABLE]

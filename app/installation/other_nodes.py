@@ -56,15 +56,15 @@ class HomePublisher:
         if announced_cluster_id() is None:
             return
         with self._lock:
-            changed = False
+            has_changed = False
             for name, file in self._files.items():
                 with suppress(FileNotFoundError):
                     stat = file.stat()
-                    stamp = stat.st_mtime_ns, stat.st_size
-                    if self._published.get(name) != stamp:
+                    signature = stat.st_mtime_ns, stat.st_size
+                    if self._published.get(name) != signature:
                         _SHARED.put(name, file.read_bytes())
-                        self._published[name], changed = stamp, True
-            if changed:
+                        self._published[name], has_changed = signature, True
+            if has_changed:
                 _SHARED.put(_VERSION_KEY, repr(sorted(self._published.items())).encode())
 
 
@@ -80,19 +80,19 @@ class HomeFollower:
         """Copies newly published files, unless this node now owns the home."""
         if not self._copied.exists():
             return
-        latest = _SHARED.get(_VERSION_KEY)
-        if latest is None or latest == self._latest:
+        latest_version = _SHARED.get(_VERSION_KEY)
+        if latest_version is None or latest_version == self._latest:
             return
         for name, file in self._files.items():
             content = _SHARED.get(name)
             if content is not None and (not file.exists() or file.read_bytes() != content):
                 write_private(file, content.decode())
-        self._latest = latest
+        self._latest = latest_version
 
 
-def announce_cluster(cluster: str) -> None:
+def announce_cluster(cluster_id: str) -> None:
     """Announces to other nodes that the platform is up with the given cluster id."""
-    _SHARED.put(_CLUSTER_KEY, cluster.encode())
+    _SHARED.put(_CLUSTER_KEY, cluster_id.encode())
 
 
 def withdraw_cluster() -> None:
@@ -102,8 +102,8 @@ def withdraw_cluster() -> None:
 
 def announced_cluster_id() -> str | None:
     """Returns the announced cluster id, or None if the home is not being replicated."""
-    cluster = _SHARED.get(_CLUSTER_KEY)
-    return None if cluster is None else cluster.decode()
+    cluster_id = _SHARED.get(_CLUSTER_KEY)
+    return None if cluster_id is None else cluster_id.decode()
 
 
 def nodes_without_home(home: Home) -> dict[str, str]:
@@ -137,13 +137,15 @@ def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
         return dict(options)
     node = next(node for node in _nodes() if node["Alive"] and _HEAD_RESOURCE in node["Resources"])
     accelerator = options.get("accelerator_type")
-    required = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
-    required |= {
+    required_resources = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
+    required_resources |= {
         "memory": options.get("memory", 0),
         f"accelerator_type:{accelerator}": accelerator and _PIN_AMOUNT,
     }
     missing_resources = [
-        name for name, size in required.items() if size and size > node["Resources"].get(name, 0)
+        name
+        for name, size in required_resources.items()
+        if size and size > node["Resources"].get(name, 0)
     ]
     selector = options.get("label_selector", {})
     missing_labels = [
@@ -170,10 +172,14 @@ def has_home(home: Home) -> bool:
 
 def sync_home(home: Home) -> None:
     """Updates this node's copy of the home. Does nothing if the home is local or shared."""
-    if not _is_connected() or (cluster := announced_cluster_id()) is None or is_shared(home.root):
+    if (
+        not _is_connected()
+        or (cluster_id := announced_cluster_id()) is None
+        or is_shared(home.root)
+    ):
         return
     with home_ownership_lock(home):
-        if not (has_home(home) and _is_primary_home(home, cluster)):
+        if not (has_home(home) and _is_primary_home(home, cluster_id)):
             home.copied.touch()
             HomeFollower(home).look()
 
@@ -186,11 +192,11 @@ def home_ownership_lock(home: Home) -> Iterator[None]:
         yield
 
 
-def _is_primary_home(home: Home, cluster: str) -> bool:
+def _is_primary_home(home: Home, cluster_id: str) -> bool:
     """Returns whether this disk holds the given cluster's primary home."""
     with suppress(OSError, ValueError, KeyError):
         recorded_id: str = orjson.loads(home.cluster.read_bytes())["id"]
-        return recorded_id == cluster and not home.copied.exists()
+        return recorded_id == cluster_id and not home.copied.exists()
     return False
 
 
@@ -204,8 +210,8 @@ def run_periodically(
     Failures are logged as warnings prefixed with ``error_prefix``.
     """
 
-    def repeat() -> None:
-        pause, last_error = threading.Event(), ""
+    def run_loop() -> None:
+        sleep_event, last_error = threading.Event(), ""
         while True:
             try:
                 callback()
@@ -214,9 +220,9 @@ def run_periodically(
                 if last_error != str(error):
                     last_error = str(error)
                     _log.warning("%s: %s", error_prefix, error)
-            pause.wait(interval_s)
+            sleep_event.wait(interval_s)
 
-    threading.Thread(target=repeat, name="tondo:nodes", daemon=True).start()
+    threading.Thread(target=run_loop, name="tondo:nodes", daemon=True).start()
 
 
 def _is_connected() -> bool:

@@ -125,17 +125,17 @@ class _Session(Connection):
         return self._in_transaction  # stays true after a lost connection
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        return self._ask(lambda link: link.execute(sql.encode(), values))
+        return self._ask(lambda connection: connection.execute(sql.encode(), values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
 
-        def run(link: PostgresConnection) -> psycopg.Cursor[Any]:
+        def execute_batch(link: PostgresConnection) -> psycopg.Cursor[Any]:
             cursor = link.cursor()
             cursor.executemany(sql.encode(), values)
             return cursor
 
-        return self._ask(run)
+        return self._ask(execute_batch)
 
     def transaction(self) -> AbstractContextManager[None]:
         raise Unavailable(f"{self._place} was opened read-only")
@@ -169,10 +169,10 @@ class _Session(Connection):
         finally:
             self._in_transaction = False
 
-    def _ask(self, run: Callable[[PostgresConnection], _Result]) -> _Result:
+    def _ask(self, operation: Callable[[PostgresConnection], _Result]) -> _Result:
         with _translate_errors():
             try:
-                return run(self._link)
+                return operation(self._link)
             except psycopg.errors.ReadOnlySqlTransaction:
                 self._link.close()  # reconnect next time, in case of a failover
                 raise
@@ -181,7 +181,7 @@ class _Session(Connection):
                     raise
             self._link.close()
             self._link = self._connect()
-            return run(self._link)
+            return operation(self._link)
 
 
 class _ExclusiveWriter(_Session):
@@ -211,16 +211,19 @@ class _ExclusiveWriter(_Session):
             raise
         self._end("COMMIT")
 
-    def begin_term(self, who: str) -> None:
-        """Increments the writer term (a fencing token) and records ``who`` as the writer."""
+    def begin_term(self, holder: str) -> None:
+        """Increments the writer term (a fencing token) and records ``holder`` as the writer."""
         query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
-        self._term = _scalar(self.execute(query, (who,)))
+        self._term = _scalar(self.execute(query, (holder,)))
 
     def close(self) -> None:
         """Closes the session, which releases the writer lock."""
-        name, is_owner = self._place.name, f"current_setting('tondo.writer', true) = '{self._mark}'"
+        name, is_owner_sql = (
+            self._place.name,
+            f"current_setting('tondo.writer', true) = '{self._mark}'",
+        )
         with suppress(psycopg.Error):
-            self._link.execute(f"UPDATE {name}.about SET writer = '' WHERE {is_owner}".encode())
+            self._link.execute(f"UPDATE {name}.about SET writer = '' WHERE {is_owner_sql}".encode())
         self._link.close()
 
     def _connect(self) -> PostgresConnection:
@@ -281,8 +284,8 @@ def _translate_errors() -> Iterator[None]:
             "Check the server and the setting state.url. Predictions are not affected.",
         ) from error
     except psycopg.DataError as error:
-        what = f"the state database cannot store this value: {_first_line(error)}"
-        raise BadInput(what) from error
+        message = f"the state database cannot store this value: {_first_line(error)}"
+        raise BadInput(message) from error
 
 
 def _first_line(error: Exception) -> str:

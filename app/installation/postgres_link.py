@@ -61,12 +61,12 @@ def _check_session(
     Poolers reuse sessions in LIFO or round-robin order. Concurrent clients can mask either pattern,
     so the writer checks again in each transaction.
     """
-    session = _backend_pid(connection)
-    if session == connection.info.backend_pid:
+    backend_pid = _backend_pid(connection)
+    if backend_pid == connection.info.backend_pid:
         return  # a pooler would have reported a different pid
     connection.prepare_threshold = None  # pooled sessions can retain prepared statements
-    with closing(open_other()) as other:
-        if _backend_pid(connection) != session or _backend_pid(other) == session:
+    with closing(open_other()) as other_connection:
+        if _backend_pid(connection) != backend_pid or _backend_pid(other_connection) == backend_pid:
             raise shared_session_error()
 
 
@@ -107,11 +107,11 @@ class PostgresConnection(psycopg.Connection[Any]):
         try:
             event = next(operation)
             while True:
-                if ready := (yield event):
+                if ready_events := (yield event):
                     deadline = time.monotonic() + _READ_TIMEOUT_S
                 elif time.monotonic() > deadline:
                     self.close()
                     raise psycopg.OperationalError(f"no response within {_READ_TIMEOUT_S:.0f} s")
-                event = operation.send(ready)
+                event = operation.send(ready_events)
         except StopIteration as done:
             return done.value  # type: ignore[no-any-return]

@@ -25,20 +25,20 @@ def requested_family(folder: Path) -> str | None:
         return None
 
 
-def find_stored_run(platform: Platform, text: str) -> StoredResource:
+def find_stored_run(platform: Platform, reference: str) -> StoredResource:
     """Finds a run by name, unique name suffix, or the model version that it produced.
 
     Versions have the form ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.
     """
     with platform.catalog() as catalog:
-        if (run := catalog.find("Run", text)) is not None:
+        if (run := catalog.find("Run", reference)) is not None:
             return run
         runs = {run.resource.name: run for run in catalog.list("Run")}
-    names = [name for name in runs if text and name.endswith(text)]
+    names = [name for name in runs if reference and name.endswith(reference)]
     if len(names) != 1:
-        with suppress(BadInput, NotFound), platform.gallery() as gallery:
-            names = [find_version(gallery, text).lineage.run_id]
-    name = names[0] if len(names) == 1 else text
+        with suppress(BadInput, NotFound), platform.gallery() as registry:
+            names = [find_version(registry, reference).lineage.run_id]
+    name = names[0] if len(names) == 1 else reference
     if name not in runs:
-        raise NotFound(f"run {text!r} not found", did_you_mean(text, runs, "runs"))
+        raise NotFound(f"run {reference!r} not found", did_you_mean(reference, runs, "runs"))
     return runs[name]

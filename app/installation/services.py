@@ -46,12 +46,12 @@ def started_services(home: Home) -> list[Service]:
         raise DamagedData(f"{home.services} is damaged", hint) from None
 
 
-def set_started(home: Home, service: Service, is_started: bool) -> None:
+def set_started(home: Home, service: Service, is_enabled: bool) -> None:
     """Marks a service as enabled or disabled. Raises DamagedData if the file is corrupt."""
-    before = set(started_services(home))
-    after = before | {service} if is_started else before - {service}
-    if after != before:
-        record = {"version": _VERSION, "started": sorted(each.name for each in after)}
+    old_services = set(started_services(home))
+    new_services = old_services | {service} if is_enabled else old_services - {service}
+    if new_services != old_services:
+        record = {"version": _VERSION, "started": sorted(each.name for each in new_services)}
         write_private(home.services, json.dumps(record))
 
 
@@ -59,9 +59,12 @@ def running_services() -> list[Service]:
     """Returns the services with at least one running replica. Requires a cluster connection."""
     from ray import serve
 
-    running = {
+    running_apps = {
         name
         for name, application in serve.status().applications.items()
-        if any(each.replica_states.get("RUNNING") for each in application.deployments.values())
+        if any(
+            deployment.replica_states.get("RUNNING")
+            for deployment in application.deployments.values()
+        )
     }
-    return [service for service in SERVICES if service.application in running]
+    return [service for service in SERVICES if service.application in running_apps]

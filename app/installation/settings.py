@@ -85,8 +85,8 @@ def _comma_separated(value: Any) -> Any:
 
 
 def _has_password(url: str) -> bool:
-    user, at, _ = url.partition("://")[2].partition("@")
-    return bool(at and ":" in user) or "password=" in url
+    userinfo, separator, _ = url.partition("://")[2].partition("@")
+    return bool(separator and ":" in userinfo) or "password=" in url
 
 
 class _SettingsGroup(BaseModel):
@@ -450,8 +450,8 @@ def single_node_settings(settings: Settings) -> list[str]:
     """Returns the names of the settings that restrict the platform to a single node."""
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     embedded_stores = [name for name, value in stores.items() if value == "embedded"]
-    has_own_disks = bool(settings.storage.url) and not is_shared(settings.home)
-    has_local_checkpoints = settings.stream.checkpoint_dir or has_own_disks
+    has_separate_disks = bool(settings.storage.url) and not is_shared(settings.home)
+    has_local_checkpoints = settings.stream.checkpoint_dir or has_separate_disks
     return embedded_stores if has_local_checkpoints else [*embedded_stores, "stream.checkpoint_dir"]
 
 
@@ -475,20 +475,22 @@ def load_settings(
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
     except RuntimeError as error:
-        what = f"invalid setting home = {str(settings.home)!r}: {error}"
-        raise SettingsError(what, "Use an absolute path.") from None
+        message = f"invalid setting home = {str(settings.home)!r}: {error}"
+        raise SettingsError(message, "Use an absolute path.") from None
     return settings.model_copy(update={"home": Path(os.path.abspath(home))})
 
 
 def _warn_about_coerced_values(overrides: Mapping[str, Any], settings: Settings, file: str) -> None:
-    for path, value, parsed in find_suspicious_values(overrides, settings.model_dump(mode="json")):
+    for path, value, parsed_value in find_suspicious_values(
+        overrides, settings.model_dump(mode="json")
+    ):
         key = ".".join(map(str, path))
         if value is not None:
             _log.warning(
-                "%s: %s is %s; interpreting it as %g", file, key, str(value).lower(), parsed
+                "%s: %s is %s; interpreting it as %g", file, key, str(value).lower(), parsed_value
             )
-        elif parsed not in ("", None) and not isinstance(
-            parsed, dict
+        elif parsed_value not in ("", None) and not isinstance(
+            parsed_value, dict
         ):  # a group may be all comments
             _log.warning("%s: %s is blank and will be ignored", file, key)
 
@@ -507,11 +509,11 @@ def remote_endpoint() -> tuple[str, str] | None:
 
 def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
     """Parses a running platform's saved settings, filling in defaults for missing keys."""
-    merged = {**_defaults(), "home": home}
-    for name, default in merged.items():
+    merged_data = {**_defaults(), "home": home}
+    for name, default in merged_data.items():
         if isinstance(default, dict):
-            merged[name] = {**default, **data.get(name, {})}
-    return validate_settings(merged)
+            merged_data[name] = {**default, **data.get(name, {})}
+    return validate_settings(merged_data)
 
 
 def validate_settings(data: Mapping[str, Any]) -> Settings:
@@ -530,32 +532,41 @@ _NEEDS_SHUTDOWN = re.compile(
 
 
 def reload_settings(
-    running: Settings, file: Path | None, environ: Mapping[str, str] | None = None
+    current_settings: Settings, file: Path | None, environ: Mapping[str, str] | None = None
 ) -> tuple[Settings, list[str], list[str]]:
     """Applies the current settings file and environment to a running platform's settings.
 
     Returns the new settings, the keys that were applied, and the keys that need a full shutdown.
     """
-    before = running.model_dump(mode="json")
-    data = _merge(before, _read_settings_file(file), str(file)) if file else before
+    current_values = current_settings.model_dump(mode="json")
+    data = _merge(current_values, _read_settings_file(file), str(file)) if file else current_values
     data = _apply_environment(data, os.environ if environ is None else environ)
-    desired = validate_settings({**data, "home": before["home"], "bench": before["bench"]})
-    applied, deferred = list[str](), list[str]()
-    for group, values in desired.model_dump(mode="json", exclude={"home", "bench"}).items():
+    desired_settings = validate_settings(
+        {**data, "home": current_values["home"], "bench": current_values["bench"]}
+    )
+    applied_names, deferred_names = list[str](), list[str]()
+    for group, values in desired_settings.model_dump(
+        mode="json", exclude={"home", "bench"}
+    ).items():
         for name, value in values.items():
-            if value != before[group][name]:
+            if value != current_values[group][name]:
                 key = f"{group}.{name}"
-                (deferred if _NEEDS_SHUTDOWN.match(key) else applied).append(key)
-                before[group][name] = before[group][name] if _NEEDS_SHUTDOWN.match(key) else value
-    return validate_settings(before), applied, deferred
+                (deferred_names if _NEEDS_SHUTDOWN.match(key) else applied_names).append(key)
+                current_values[group][name] = (
+                    current_values[group][name] if _NEEDS_SHUTDOWN.match(key) else value
+                )
+    return validate_settings(current_values), applied_names, deferred_names
 
 
 def format_overrides(settings: Settings) -> str:
     """Formats the non-default settings, reducing URLs to their host to avoid leaking secrets."""
-    defaults, current = _defaults(), settings.model_dump(mode="json", exclude={"home", "bench"})
+    defaults, current_values = (
+        _defaults(),
+        settings.model_dump(mode="json", exclude={"home", "bench"}),
+    )
     return ", ".join(
         f"{group}.{name}={_redact_url(str(value))}"
-        for group, values in current.items()
+        for group, values in current_values.items()
         for name, value in values.items()
         if value != defaults[group][name]
     )
@@ -602,7 +613,7 @@ def _read_settings_file(path: Path) -> dict[str, Any]:
 
 
 def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> dict[str, Any]:
-    merged = dict(base)
+    merged_data = dict(base)
     for key, value in overrides.items():
         if key not in base:
             raise SettingsError(
@@ -617,13 +628,13 @@ def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> d
                     f"Known: {', '.join(base[key])}.",
                 )
             value = _merge(base[key], value, source)
-        merged[key] = value
-    return merged
+        merged_data[key] = value
+    return merged_data
 
 
 def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[str, Any]:
     keys = variables()
-    merged = copy.deepcopy(data)
+    merged_data = copy.deepcopy(data)
     for name in sorted(
         n for n in environ if n.startswith(PREFIX) and n not in _NON_SETTING_VARIABLES
     ):
@@ -633,8 +644,8 @@ def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict
                 did_you_mean(name, keys, "variables"),
             )
         *groups, setting = keys[name].split(".")
-        (merged[groups[0]] if groups else merged)[setting] = environ[name]
-    return merged
+        (merged_data[groups[0]] if groups else merged_data)[setting] = environ[name]
+    return merged_data
 
 
 def _settings_error(error: ValidationError) -> SettingsError:
@@ -642,8 +653,8 @@ def _settings_error(error: ValidationError) -> SettingsError:
     key, value = ".".join(str(part) for part in issue["loc"][:2]), issue.get("input")
     variable = next((v for v, setting in variables().items() if setting == key), "")
     suffix = "" if isinstance(value, Mapping | BaseModel) else f" = {value!r}"
-    alternative = f", or set {variable}" if variable else ""
+    variable_hint = f", or set {variable}" if variable else ""
     return SettingsError(
         f"setting{f' {key}' if key else 's'}{suffix}: {issue['msg'].removeprefix('Value error, ')}",
-        f"Set it in the --config file{alternative}. {_DEFAULTS} lists every key.",
+        f"Set it in the --config file{variable_hint}. {_DEFAULTS} lists every key.",
     )

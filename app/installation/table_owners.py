@@ -33,31 +33,33 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     """
     if not any(each.kind in _KINDS for each in resources):
         return
-    before, after = _TableOwners(platform), _TableOwners(platform, resources)
+    old_owners, new_owners = _TableOwners(platform), _TableOwners(platform, resources)
     for resource in resources:
         table, project = _table_of(resource), resource.project
-        if not table or not project or project in before.source_owners(table):
+        if not table or not project or project in old_owners.source_owners(table):
             continue
-        if before.table_of_source.get(resource.name) == table:  # its project was renamed
+        if old_owners.table_of_source.get(resource.name) == table:  # its project was renamed
             continue
-        batch_owners = set() if before.source_owners(table) else before.batch_owners(table)
-        if _is_owned_by_others(after.derived_owners(table) | batch_owners, project):
+        batch_owners = set() if old_owners.source_owners(table) else old_owners.batch_owners(table)
+        if _is_owned_by_others(new_owners.derived_owners(table) | batch_owners, project):
             raise Conflict(
                 f"{resource.address}: table {table} belongs to another project",
                 "Set the source's table= to a different name.",
             )
         dead_letters = f"{table}{DEAD_LETTERS}"
-        if not before.source_owners(table) and _is_owned_by_others(
-            after.direct_owners(dead_letters), project
+        if not old_owners.source_owners(table) and _is_owned_by_others(
+            new_owners.direct_owners(dead_letters), project
         ):
             raise Conflict(
                 f"{resource.address}: dead-letter table {dead_letters} belongs to another project",
                 "Set the source's table= to a different name.",
             )
-    new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
-    for table in after.log_like_tables() if new_logs else ():
+    new_logs = {
+        log: project for log, project in new_owners.logs.items() if log not in old_owners.logs
+    }
+    for table in new_owners.log_like_tables() if new_logs else ():
         project = new_logs.get(family_table(table), "")
-        if project and _is_owned_by_others(after.direct_owners(table), project):
+        if project and _is_owned_by_others(new_owners.direct_owners(table), project):
             raise Conflict(
                 f"the new model's prediction log table {table} belongs to another project",
                 "Choose another name for the model.",
@@ -71,9 +73,9 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
     """
     owners = _TableOwners(platform)
     table = owners.batch_table(project, name) or next(
-        each
-        for each in candidate_names(project, name)
-        if not _is_owned_by_others(owners.all_owners(each), project)
+        candidate
+        for candidate in candidate_names(project, name)
+        if not _is_owned_by_others(owners.all_owners(candidate), project)
     )
     if owners.derived_owners(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
@@ -105,10 +107,15 @@ class _TableOwners:
     def __init__(self, platform: Platform, added: Iterable[Resource] = ()) -> None:
         self._platform = platform
         with platform.catalog() as catalog:
-            current, former = catalog.resources(*_KINDS), catalog.replaced("Source")
-        resources = {resource.address: resource for resource in (*current, *added)}.values()
+            current_resources, former_sources = (
+                catalog.resources(*_KINDS),
+                catalog.replaced("Source"),
+            )
+        resources = {
+            resource.address: resource for resource in (*current_resources, *added)
+        }.values()
         self._projects = {r.name if r.kind == "Project" else r.project for r in resources} - {""}
-        self._former = {_table_of(resource): resource.project for resource in former}
+        self._former = {_table_of(resource): resource.project for resource in former_sources}
         self._current = defaultdict[str, set[str]](set)
         self.table_of_source: dict[str, str] = {}
         for resource in resources:
@@ -141,7 +148,9 @@ class _TableOwners:
 
     def batch_table(self, project: str, name: str) -> str | None:
         """Resolves a project-relative table name to its stored name, or returns None."""
-        tables = (each for each in self._tables if name in (each, without_prefix(project, each)))
+        tables = (
+            table for table in self._tables if name in (table, without_prefix(project, table))
+        )
         return next((t for t in sorted(tables, key=len) if project in self.direct_owners(t)), None)
 
     def derived_owners(self, table: str) -> set[str]:
@@ -152,12 +161,16 @@ class _TableOwners:
 
     def prefix_owners(self, table: str) -> set[str]:
         """Returns the projects whose prefix matches the table's name."""
-        return {each for each in self._projects if project_prefix(each) == extract_prefix(table)}
+        return {
+            project
+            for project in self._projects
+            if project_prefix(project) == extract_prefix(table)
+        }
 
     def log_like_tables(self) -> list[str]:
         """Returns the existing or declared tables whose names have the prediction log prefix."""
         tables = self._tables | self._current.keys()
-        return sorted(each for each in tables if each.startswith(LOG_PREFIX))
+        return sorted(table for table in tables if table.startswith(LOG_PREFIX))
 
     @cached_property
     def _tables(self) -> set[str]:

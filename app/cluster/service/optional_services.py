@@ -40,8 +40,12 @@ def resume_services(platform: Platform) -> list[str]:
     if not services:
         return []
     cluster = require_connection(platform.cluster())
-    running = running_services()
-    return [_resume(platform, cluster, each) for each in services if each not in running]
+    active_services = running_services()
+    return [
+        _resume(platform, cluster, service)
+        for service in services
+        if service not in active_services
+    ]
 
 
 def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:

@@ -25,29 +25,29 @@ class RequiredPort:
 
 def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
     """Returns the fixed ports that the platform listens on."""
-    serving, host = settings.serving, settings.http.host
+    serving_settings, host = settings.serving, settings.http.host
     haproxy_metrics = "TONDO_SERVING_HAPROXY_METRICS_PORT", "0.0.0.0"
     haproxy_stats = "TONDO_SERVING_HAPROXY_STATS_PORT", "0.0.0.0"
-    rpc = RequiredPort(serving.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
+    grpc_port = RequiredPort(serving_settings.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
     return (
         RequiredPort(settings.http.port, "predictions", "TONDO_HTTP_PORT", host),
         RequiredPort(settings.ray.port, "the Ray head", "TONDO_RAY_PORT"),
         RequiredPort(settings.dashboard.port, "the Ray dashboard", "TONDO_DASHBOARD_PORT"),
         RequiredPort(settings.metrics.port, "metrics", "TONDO_METRICS_PORT"),
-        RequiredPort(serving.haproxy_metrics_port, "HAProxy metrics", *haproxy_metrics),
-        RequiredPort(serving.haproxy_stats_port, "HAProxy stats", *haproxy_stats),
-        *((rpc,) if serving.grpc_port else ()),
+        RequiredPort(serving_settings.haproxy_metrics_port, "HAProxy metrics", *haproxy_metrics),
+        RequiredPort(serving_settings.haproxy_stats_port, "HAProxy stats", *haproxy_stats),
+        *((grpc_port,) if serving_settings.grpc_port else ()),
     )
 
 
 def check_ports(settings: Settings) -> None:
     """Raises Conflict if a required port is in use. The error identifies the process using it."""
-    for required in required_ports(settings):
-        if not is_port_free(required.port, required.host):
+    for required_port in required_ports(settings):
+        if not is_port_free(required_port.port, required_port.host):
             raise Conflict(
-                f"port {required.port}, for {required.purpose}, is in use by "
-                f"{describe_port_owner(required.port)}",
-                f"Stop that process, or choose another port: {required.variable}=…",
+                f"port {required_port.port}, for {required_port.purpose}, is in use by "
+                f"{describe_port_owner(required_port.port)}",
+                f"Stop that process, or choose another port: {required_port.variable}=…",
             )
 
 

@@ -23,12 +23,12 @@ def cluster_processes(cluster: Cluster) -> list[psutil.Process]:
     needed, because some processes start a new session and others overwrite their environment when
     they set their title.
     """
-    session = _session_id(cluster)
+    session_id = _session_id(cluster)
     candidates = (process for process in psutil.process_iter() if process.pid != os.getpid())
     return [
         candidate
         for candidate in candidates
-        if is_process_alive(candidate) and _is_in_cluster(candidate, session, cluster.id)
+        if is_process_alive(candidate) and _is_in_cluster(candidate, session_id, cluster.id)
     ]
 
 
@@ -43,9 +43,9 @@ def _session_id(cluster: Cluster) -> int:
     return 0 if is_reused else cluster.pid
 
 
-def _is_in_cluster(process: psutil.Process, session: int, cluster_id: str) -> bool:
+def _is_in_cluster(process: psutil.Process, session_id: int, cluster_id: str) -> bool:
     with suppress(OSError):
-        if session > 0 and os.getsid(process.pid) == session:
+        if session_id > 0 and os.getsid(process.pid) == session_id:
             return True
     with suppress(psutil.Error, OSError):
         return process.environ().get(CLUSTER_VARIABLE) == cluster_id
@@ -56,25 +56,25 @@ def terminate_processes(
     processes: Iterable[psutil.Process], grace_s: float
 ) -> list[psutil.Process]:
     """Sends SIGTERM, and SIGKILL after ``grace_s``; returns the processes that are still alive."""
-    alive = list(processes)
-    for signum, seconds in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILL_TIMEOUT_S)):
-        for process in alive:
+    live_processes = list(processes)
+    for signum, timeout_s in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILL_TIMEOUT_S)):
+        for process in live_processes:
             with suppress(psutil.Error):
                 process.send_signal(signum)
-        _, alive = psutil.wait_procs(
-            [each for each in alive if is_process_alive(each)], timeout=seconds
+        _, live_processes = psutil.wait_procs(
+            [each for each in live_processes if is_process_alive(each)], timeout=timeout_s
         )
-        alive = [each for each in alive if is_process_alive(each)]
-    return alive
+        live_processes = [each for each in live_processes if is_process_alive(each)]
+    return live_processes
 
 
 def total_private_memory(processes: Iterable[psutil.Process]) -> int:
     """Returns the processes' total private memory (USS) in bytes."""
-    total = 0
+    total_bytes = 0
     for process in processes:
         with suppress(psutil.Error):
-            total += int(process.memory_full_info().uss)
-    return total
+            total_bytes += int(process.memory_full_info().uss)
+    return total_bytes
 
 
 def is_process_alive(process: psutil.Process) -> bool:

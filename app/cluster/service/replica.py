@@ -123,11 +123,13 @@ class ReplicaLoader:
         if self.inputs is None:
             return loaded_model
         monitored_columns = watched_columns(manifest.columns, package.baseline(), manifest.answer)
-        watch = self.inputs.of(desired.digest, monitored_columns)
+        record_inputs = self.inputs.of(desired.digest, monitored_columns)
         if package.has_own_code:
             encode = drift_encoder(package.plan, manifest.columns)
-            return replace(loaded_model, watch=lambda values, scores: watch(encode(values), scores))
-        return replace(loaded_model, watch=watch)
+            return replace(
+                loaded_model, watch=lambda values, scores: record_inputs(encode(values), scores)
+            )
+        return replace(loaded_model, watch=record_inputs)
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
@@ -155,14 +157,14 @@ class ReplicaLoader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
         has_short_window = any(
             aggregation.window and aggregation.window <= self.shared_us
-            for part in plan.views
-            if part.view.source.stream is not None  # events may come at any time
-            for aggregation in part.aggregations.values()
+            for view_plan in plan.views
+            if view_plan.view.source.stream is not None  # events may come at any time
+            for aggregation in view_plan.aggregations.values()
         )
-        reads = self.store if needs_fresh_values or has_short_window else self.reads
+        online_reads = self.store if needs_fresh_values or has_short_window else self.reads
         return FeatureReader(
             plan,
-            reads,
+            online_reads,
             cache_us=self.cache_us,
             clock=self.clock,
             snapshot=self.outage,
@@ -195,7 +197,7 @@ def create_replica(
     ``pool`` is the tier or model that it is dedicated to, if any.
     """
     settings, home = platform.settings, platform.home
-    store, inputs = platform.store_reads(), InputCounts()
+    store, input_counts = platform.store_reads(), InputCounts()
     loader = ReplicaLoader(
         store,
         platform.cached_reads(store),
@@ -203,26 +205,30 @@ def create_replica(
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
         outage=_open_outage_snapshots(platform),
-        inputs=inputs,
+        inputs=input_counts,
         locate=_package_locator(platform.artifacts())
         if settings.storage.url
         else _shared_package_path,
     )
     traces = _create_traces(platform)
-    load = traces.models(loader.model) if traces else loader.model
-    cache = ModelCache(load, settings.serving.model_bytes, platform.clock, released=release_memory)
-    busy_fraction, panels = UtilizationMeter(), ServePanels(exporter)
+    load_model = traces.models(loader.model) if traces else loader.model
+    cache = ModelCache(
+        load_model, settings.serving.model_bytes, platform.clock, released=release_memory
+    )
+    utilization_meter, panels = UtilizationMeter(), ServePanels(exporter)
     metrics = BatchedMetrics(
         exporter,
         ModelMemoryMetrics(cache.counts, exporter).flush,
-        lambda: exporter.level(METRIC, busy_fraction()),
+        lambda: exporter.level(METRIC, utilization_meter()),
         lambda: panels.in_flight(app.admission.in_flight),
-        inputs.flush,
+        input_counts.flush,
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.answered,
     )
-    log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
-    predictor = Predictor(platform.clock, traces.log(log) if traces else log, metrics, cache)
+    prediction_log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
+    predictor = Predictor(
+        platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache
+    )
     is_auth_disabled = settings.http.auth == "off"
     file_keys = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
     keys = OpenAccess() if is_auth_disabled else file_keys
@@ -242,9 +248,9 @@ def create_replica(
             placement,
         ),
         app=app,
-        log=log,
+        log=prediction_log,
         metrics=metrics,
-        inputs=inputs,
+        inputs=input_counts,
         state_file=home.serving_state,
         # gRPC requests have no path to route by, so the shared replicas serve all models.
         rpc=None if pool else _create_rpc_server(settings, app.handler),

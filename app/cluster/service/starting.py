@@ -43,6 +43,6 @@ def _serve_api(platform: Platform, cluster: Cluster) -> None:
     # Imported late because Ray reads its settings at import time.
     from tondo.app.api.on_ray import serve_api
 
-    http = platform.settings.http
-    if http.api != "off":
-        serve_api(cluster, is_on_demand=http.api == "auto" and http.is_local)
+    http_settings = platform.settings.http
+    if http_settings.api != "off":
+        serve_api(cluster, is_on_demand=http_settings.api == "auto" and http_settings.is_local)

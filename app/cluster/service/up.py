@@ -88,8 +88,8 @@ def up(
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_describe_endpoints(cluster)}"
-        if missing := next(missing_clients(platform.settings), None):
-            raise missing
+        if missing_client := next(missing_clients(platform.settings), None):
+            raise missing_client
         for message, hint in deprecations(platform.settings):
             _log.warning("%s. %s", message, hint)
         start_time = time.monotonic()
@@ -191,13 +191,13 @@ def _check_home_node(home: Home, cluster: Cluster) -> None:
         )
 
 
-def _start(platform: Platform, report: ProgressCallback) -> Cluster:
+def _start(platform: Platform, report_progress: ProgressCallback) -> Cluster:
     old_cluster = read_cluster(platform.home.cluster)
     if old_cluster is not None and old_cluster.owned:
         # Processes left over from a crashed cluster may still hold its ports.
         tear_down_cluster(platform.home, old_cluster)
     check_ports(platform.settings)
-    report("starting Ray", 0, _STEPS)
+    report_progress("starting Ray", 0, _STEPS)
     ensure_token()
     cluster = _new_cluster(platform, f"127.0.0.1:{platform.settings.ray.port}")
     try:
@@ -224,12 +224,12 @@ def _join(platform: Platform, address: str) -> Cluster:
     return cluster
 
 
-def check_nodes(settings: Settings, nodes: int) -> None:
+def check_nodes(settings: Settings, node_count: int) -> None:
     """Raises Conflict if a multi-node cluster would store state on a single node's disk."""
     local_settings = single_node_settings(settings)
-    if nodes > 1 and local_settings:
+    if node_count > 1 and local_settings:
         raise Conflict(
-            f"the cluster has {nodes} nodes, but {', '.join(local_settings)} "
+            f"the cluster has {node_count} nodes, but {', '.join(local_settings)} "
             f"{'keep' if len(local_settings) > 1 else 'keeps'} state on a single node's disk",
             "Use server backends for online.store and stream.log, and set stream.checkpoint_dir "
             "to a node-local folder. Alternatively, join a single-node cluster.",
@@ -252,7 +252,7 @@ def _new_cluster(platform: Platform, address: str) -> Cluster:
     )
 
 
-def _bring_up(platform: Platform, cluster: Cluster, report: ProgressCallback) -> None:
+def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCallback) -> None:
     """Starts the control actor and the predictors on a cluster; the control loop starts the rest.
 
     Raises Unavailable if one of them does not start.
@@ -262,13 +262,13 @@ def _bring_up(platform: Platform, cluster: Cluster, report: ProgressCallback) ->
 
     if cluster.owned:
         await_head(platform.home.ray_log, cluster)
-    report("connecting", 1, _STEPS)
+    report_progress("connecting", 1, _STEPS)
     ray = connect(cluster)
-    report("starting the control actor", 2, _STEPS)
+    report_progress("starting the control actor", 2, _STEPS)
     _migrate_stores(platform)
-    build = partial(build_plane, cluster.home)
+    plane_factory = partial(build_plane, cluster.home)
     interval_s, placement = platform.settings.control.interval_s, home_placement(platform.home)
-    actor = start_control(build, interval_s=interval_s, placed=placement)
+    actor = start_control(plane_factory, interval_s=interval_s, placed=placement)
     start_serve(platform.home, platform.settings)  # while the actor starts
     try:
         ray.get(actor.status.remote(), timeout=_CONTROL_START_TIMEOUT_S)
@@ -277,13 +277,13 @@ def _bring_up(platform: Platform, cluster: Cluster, report: ProgressCallback) ->
         if isinstance(cause, TondoError):
             raise cause from error
         lines = str(error).strip().splitlines() or [type(error).__name__]
-        what = f"the control actor did not start: {lines[-1]}"
-        raise Unavailable(what, "Run the command again with --debug.") from error
+        message = f"the control actor did not start: {lines[-1]}"
+        raise Unavailable(message, "Run the command again with --debug.") from error
     checkpoint_audit_logs(platform)
-    report("starting the predictors", 3, _STEPS)
+    report_progress("starting the predictors", 3, _STEPS)
     deploy_serving(platform, cluster)
     ray.get(actor.wake.remote())
-    report("done", _STEPS, _STEPS)
+    report_progress("done", _STEPS, _STEPS)
 
 
 def _audit(

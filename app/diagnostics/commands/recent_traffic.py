@@ -32,21 +32,21 @@ class RecentTraffic:
 
     def quantile(self, share: float) -> int | None:
         """Returns the latency (µs) at a quantile, or None if there were no responses."""
-        remaining = share * self.latencies.total()
+        remaining_count = share * self.latencies.total()
         for upper_bound, count in sorted(self.latencies.items()):
-            remaining -= count
-            if remaining <= 0:
+            remaining_count -= count
+            if remaining_count <= 0:
                 return upper_bound
         return None
 
 
 def traffic_between(before: ModelTraffic | None, now: ModelTraffic | None) -> RecentTraffic:
     """Returns the traffic between two samples, clamped at zero in case a replica exited."""
-    empty: ModelTraffic = {"failed": 0, "degraded": 0, "latencies": {}}
-    old, new = before or empty, now or empty
-    failed = max(new["failed"] - old["failed"], 0)
-    degraded = max(new["degraded"] - old["degraded"], 0)
+    no_traffic: ModelTraffic = {"failed": 0, "degraded": 0, "latencies": {}}
+    old_traffic, new_traffic = before or no_traffic, now or no_traffic
+    failed_count = max(new_traffic["failed"] - old_traffic["failed"], 0)
+    degraded_count = max(new_traffic["degraded"] - old_traffic["degraded"], 0)
     # The keys are strings after a JSON round trip.
-    latencies = Counter({int(k): n for k, n in new["latencies"].items()})
-    latencies.subtract({int(k): n for k, n in old["latencies"].items()})
-    return RecentTraffic(failed, degraded, +latencies)
+    latencies = Counter({int(k): n for k, n in new_traffic["latencies"].items()})
+    latencies.subtract({int(k): n for k, n in old_traffic["latencies"].items()})
+    return RecentTraffic(failed_count, degraded_count, +latencies)

@@ -69,12 +69,12 @@ def _format_seconds(seconds: float) -> str | None:
 
 def _format_budget(row: DeploymentSlo) -> str:
     """Formats the remaining error budget, or the reason it is unavailable."""
-    remaining = row["budgetLeft"]
-    if remaining is None and row["month"].get("downSeconds"):
+    remaining_budget = row["budgetLeft"]
+    if remaining_budget is None and row["month"].get("downSeconds"):
         return "unknown"
-    if remaining is None:
+    if remaining_budget is None:
         return "too few requests" if row["month"]["requests"] else "-"
-    return f"{remaining:.0%}" if remaining else "spent"
+    return f"{remaining_budget:.0%}" if remaining_budget else "spent"
 
 
 def _format_percent(fraction: float | None) -> str | None:

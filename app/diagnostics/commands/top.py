@@ -27,20 +27,27 @@ def top(
 
     from tondo.app.diagnostics.commands.top_page import render_overview, render_plain
 
-    previous = escape_nested(current_client().overview())
+    previous_overview = escape_nested(current_client().overview())
     time.sleep(_REFRESH_INTERVAL_S)  # rates and latencies are computed from two samples
-    current = escape_nested(current_client().overview())
+    current_overview = escape_nested(current_client().overview())
     if once or output is not Output.table or not sys.stdout.isatty():
-        show_one(current, output, lambda: render_plain(previous, current))
+        show_one(
+            current_overview, output, lambda: render_plain(previous_overview, current_overview)
+        )
         return
     from rich.live import Live
 
     console = Console(highlight=False)
     with (
         suppress(KeyboardInterrupt),
-        Live(render_overview(previous, current), console=console, screen=True) as live,
+        Live(
+            render_overview(previous_overview, current_overview), console=console, screen=True
+        ) as live,
     ):
         while True:
             time.sleep(_REFRESH_INTERVAL_S)
-            previous, current = current, escape_nested(current_client().overview())
-            live.update(render_overview(previous, current), refresh=True)
+            previous_overview, current_overview = (
+                current_overview,
+                escape_nested(current_client().overview()),
+            )
+            live.update(render_overview(previous_overview, current_overview), refresh=True)

@@ -27,24 +27,24 @@ _PLAIN_WIDTH = 1_000
 def render_plain(before: PlatformOverview, now: PlatformOverview) -> str:
     """Renders the overview as plain text, for files and pipes."""
     console = Console(width=_PLAIN_WIDTH, color_system=None, force_terminal=False)
-    with console.capture() as captured:
+    with console.capture() as capture:
         console.print(render_overview(before, now))
-    return "\n".join(line.rstrip() for line in captured.get().splitlines())
+    return "\n".join(line.rstrip() for line in capture.get().splitlines())
 
 
 def render_overview(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
     """Renders the overview. Rates and latencies cover the interval between the samples."""
-    parts = [
+    sections = [
         _attention_section(add_unhealthy_deployments(now["needed"], now["deployments"])),
         Text(),
     ]
     if now["deployments"]:
-        parts += [_tiers_table(now["deployments"]), Text(), _deployments_table(before, now)]
+        sections += [_tiers_table(now["deployments"]), Text(), _deployments_table(before, now)]
     else:
-        parts.append(Text("Nothing is deployed yet. Run tondo deploy in a project."))
+        sections.append(Text("Nothing is deployed yet. Run tondo deploy in a project."))
     if now["streams"]:
-        parts += [Text(), _streams_table(now["streams"])]
-    return Group(Text(format_short_time(now["at"]), style="dim"), *parts)
+        sections += [Text(), _streams_table(now["streams"])]
+    return Group(Text(format_short_time(now["at"]), style="dim"), *sections)
 
 
 def _attention_section(rows: Sequence[AttentionItem]) -> RenderableType:
@@ -54,13 +54,13 @@ def _attention_section(rows: Sequence[AttentionItem]) -> RenderableType:
     groups: dict[tuple[str, str], list[AttentionItem]] = {}
     for row in rows:
         groups.setdefault((row["text"], row["hint"]), []).append(row)
-    for row, *others in groups.values():
+    for row, *other_rows in groups.values():
         text.append(f"\n{row['kind']}/{row['name']}", style="bold not red")
-        if others:
-            names = ", ".join(f"{each['kind']}/{each['name']}" for each in others)
+        if other_rows:
+            names = ", ".join(f"{other['kind']}/{other['name']}" for other in other_rows)
             text.append(f", {names}", style="bold not red")
-        since = f" since {format_short_time(row['since'])}" if row["since"] else ""
-        text.append(f"{since}: {row['text']}", style="not bold not red")
+        since_suffix = f" since {format_short_time(row['since'])}" if row["since"] else ""
+        text.append(f"{since_suffix}: {row['text']}", style="not bold not red")
         if row["hint"]:
             text.append(f"\n  {row['hint']}", style="not bold not red dim")
     return text
@@ -91,24 +91,26 @@ def _deployments_table(previous: PlatformOverview, current: PlatformOverview) ->
     has_states = any(row.get("state", "ok") != "ok" for row in current["deployments"])
     if has_states:
         table.add_column("STATE", no_wrap=True)
-    seconds = (_sample_time(current) - _sample_time(previous)).total_seconds()
+    elapsed_s = (_sample_time(current) - _sample_time(previous)).total_seconds()
     previous_traffic = {row["deployment"]: row["traffic"] for row in previous["deployments"]}
     recent_traffic = [
         (traffic_between(previous_traffic.get(row["deployment"]), row["traffic"]), row)
         for row in current["deployments"]
     ]
-    for traffic, row in sorted(recent_traffic, key=lambda each: -each[0].requests):
+    for traffic, row in sorted(recent_traffic, key=lambda pair: -pair[0].requests):
         budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
         cells = [
-            f"{traffic.requests / seconds:,.1f}" if seconds > 0 else "-",
+            f"{traffic.requests / elapsed_s:,.1f}" if elapsed_s > 0 else "-",
             *(_format_milliseconds(traffic.quantile(quantile)) for quantile in (0.5, 0.99)),
             *(
                 _format_percent(traffic.share(count))
                 for count in (traffic.failed, traffic.degraded)
             ),
         ]
-        state = [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
-        table.add_row(row["deployment"], *cells, _format_min_budget(budgets), *state)
+        state_cells = (
+            [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
+        )
+        table.add_row(row["deployment"], *cells, _format_min_budget(budgets), *state_cells)
     return table
 
 
@@ -121,8 +123,13 @@ def _streams_table(rows: Sequence[StreamedSource]) -> Table:
             table.add_row(name, "-", "-", "-", Text("not responding", style="red"))
             continue
         problem = Text((health["failing"].splitlines() or ["-"])[0], style="red")
-        backlog, quarantined = f"{health['backlog_events']:,}", f"{health['quarantined_events']:,}"
-        table.add_row(name, backlog, f"{health['lag_seconds']:.1f}", quarantined, problem)
+        backlog_events, quarantined_events = (
+            f"{health['backlog_events']:,}",
+            f"{health['quarantined_events']:,}",
+        )
+        table.add_row(
+            name, backlog_events, f"{health['lag_seconds']:.1f}", quarantined_events, problem
+        )
     return table
 
 

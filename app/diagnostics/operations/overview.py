@@ -22,12 +22,14 @@ _BLOCKED_PHASES = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 @operation("GET", "/home", Role.VIEWER, Scope.CHOSEN)
 def home(platform: Platform, who: Identity) -> PlatformOverview:
     """Returns the on-call overview: open issues, service levels, traffic and streams."""
-    levels, counts = service_levels(platform, has_freshness=False), traffic(platform)
-    deployments = filter_visible(levels, who, lambda row: row["project"])
+    slo_rows, traffic_by_model = service_levels(platform, has_freshness=False), traffic(platform)
+    deployments = filter_visible(slo_rows, who, lambda row: row["project"])
     return {
         "at": format_time(platform.clock.now()),
         "needed": attention_items(platform, who),
-        "deployments": [{**row, "traffic": counts.get(row["model"])} for row in deployments],
+        "deployments": [
+            {**row, "traffic": traffic_by_model.get(row["model"])} for row in deployments
+        ],
         "streams": filter_visible(partitions(platform), who, lambda row: row["project"]),
     }
 
@@ -48,17 +50,19 @@ def attention_items(platform: Platform, who: Identity) -> list[AttentionItem]:
     alerting_resources = {resource for resource, _ in rows}
     with platform.catalog() as catalog:
         blocked_deployments = catalog.list_by_phase("Deployment", *_BLOCKED_PHASES)
-    for stored in blocked_deployments:
-        resource = stored.resource
+    for deployment in blocked_deployments:
+        resource = deployment.resource
         if resource.address not in alerting_resources and who.may(Role.VIEWER, resource.project):
-            conditions = to_resource_document(stored)["status"]["conditions"]
-            ready = next((each for each in conditions if each["type"] == "Ready"), None)
+            conditions = to_resource_document(deployment)["status"]["conditions"]
+            ready_condition = next((each for each in conditions if each["type"] == "Ready"), None)
             rows[resource.address, ""] = {
                 "kind": resource.kind,
                 "name": resource.name,
-                "text": ready["message"] if ready else "",
-                "hint": adapt_hint_to_role(who, ready["hint"] if ready else "", resource.project),
-                "since": ready["lastTransitionTime"] if ready else None,
+                "text": ready_condition["message"] if ready_condition else "",
+                "hint": adapt_hint_to_role(
+                    who, ready_condition["hint"] if ready_condition else "", resource.project
+                ),
+                "since": ready_condition["lastTransitionTime"] if ready_condition else None,
             }
     return list(rows.values())
 

@@ -35,14 +35,19 @@ class MetricDescription(TypedDict):
 def export(platform: Platform, folder: Path) -> list[Path]:
     """Writes the Prometheus and Grafana files to ``folder`` and returns their paths."""
     folder.mkdir(parents=True, exist_ok=True)
-    prometheus, rules = folder / "prometheus.yaml", folder / _RULES
-    dashboard = folder / "tondo-dashboard.json"
-    prometheus.write_text(yaml.safe_dump(_prometheus_config(platform), sort_keys=False))
-    shutil.copyfile(_TEMPLATE_DIR / "rules.yaml", rules)
-    dashboard.write_bytes(
+    prometheus_path, rules_path = folder / "prometheus.yaml", folder / _RULES
+    dashboard_path = folder / "tondo-dashboard.json"
+    prometheus_path.write_text(yaml.safe_dump(_prometheus_config(platform), sort_keys=False))
+    shutil.copyfile(_TEMPLATE_DIR / "rules.yaml", rules_path)
+    dashboard_path.write_bytes(
         orjson.dumps(_build_dashboard(known_metrics()), option=orjson.OPT_INDENT_2)
     )
-    return [prometheus, rules, dashboard, *_export_grafana(platform, folder.resolve())]
+    return [
+        prometheus_path,
+        rules_path,
+        dashboard_path,
+        *_export_grafana(platform, folder.resolve()),
+    ]
 
 
 def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
@@ -57,13 +62,13 @@ def _prometheus_config(platform: Platform) -> dict[str, Any]:
     """Returns the Prometheus configuration, which finds nodes through Ray's discovery file."""
     settings = platform.settings
     discovery_file = platform.ray_folder / "prom_metrics_service_discovery.json"
-    haproxy = f"127.0.0.1:{settings.serving.haproxy_metrics_port}"
+    haproxy_address = f"127.0.0.1:{settings.serving.haproxy_metrics_port}"
     return {
         "global": {"scrape_interval": "15s"},
         "rule_files": [_RULES],
         "scrape_configs": [
             {"job_name": "tondo", "file_sd_configs": [{"files": [str(discovery_file)]}]},
-            {"job_name": "tondo-haproxy", "static_configs": [{"targets": [haproxy]}]},
+            {"job_name": "tondo-haproxy", "static_configs": [{"targets": [haproxy_address]}]},
         ],
     }
 
@@ -84,21 +89,21 @@ def _build_dashboard(groups: Mapping[str, Mapping[str, MetricDescription]]) -> d
 
 
 def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[dict[str, Any]]:
-    ids, top = count(1), 0
+    panel_ids, y_offset = count(1), 0
     for group, metrics in groups.items():
-        row = {"x": 0, "y": top, "w": 24, "h": 1}
-        yield {"id": next(ids), "type": "row", "title": group, "gridPos": row, "panels": []}
-        top += 1
+        row = {"x": 0, "y": y_offset, "w": 24, "h": 1}
+        yield {"id": next(panel_ids), "type": "row", "title": group, "gridPos": row, "panels": []}
+        y_offset += 1
         for index, (name, metric) in enumerate(metrics.items()):
             line, column = divmod(index, 24 // _PANEL_WIDTH)
             position = {
                 "x": column * _PANEL_WIDTH,
-                "y": top + line * _PANEL_HEIGHT,
+                "y": y_offset + line * _PANEL_HEIGHT,
                 "w": _PANEL_WIDTH,
                 "h": _PANEL_HEIGHT,
             }
             yield {
-                "id": next(ids),
+                "id": next(panel_ids),
                 "type": "timeseries",
                 "title": metric["says"],
                 "description": f"{_PREFIX}{name}",
@@ -106,11 +111,11 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
                 "gridPos": position,
                 "fieldConfig": {"defaults": {"unit": metric["unit"], "min": 0}, "overrides": []},
                 "targets": [
-                    {"refId": ref, "expr": query, "legendFormat": legend}
-                    for ref, query, legend in _queries(name, metric["by"])
+                    {"refId": ref_id, "expr": query, "legendFormat": legend}
+                    for ref_id, query, legend in _queries(name, metric["by"])
                 ],
             }
-        top += -(-len(metrics) // (24 // _PANEL_WIDTH)) * _PANEL_HEIGHT
+        y_offset += -(-len(metrics) // (24 // _PANEL_WIDTH)) * _PANEL_HEIGHT
 
 
 def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
@@ -121,10 +126,10 @@ def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
         yield "A", f"sum by ({group_by}) (rate({metric}[$__rate_interval]))", legend or "all"
     elif name.endswith("_ms"):
         bucket_labels = ", ".join(["le", *labels])
-        rate = f"sum by ({bucket_labels}) (rate({metric}_bucket[$__rate_interval]))"
-        for ref, quantile in (("A", 0.5), ("B", 0.95), ("C", 0.99)):
-            query = f"histogram_quantile({quantile}, {rate})"
-            yield ref, query, f"p{quantile * 100:.0f} {legend}".strip()
+        rate_query = f"sum by ({bucket_labels}) (rate({metric}_bucket[$__rate_interval]))"
+        for ref_id, quantile in (("A", 0.5), ("B", 0.95), ("C", 0.99)):
+            query = f"histogram_quantile({quantile}, {rate_query})"
+            yield ref_id, query, f"p{quantile * 100:.0f} {legend}".strip()
     else:
         yield "A", f"max by ({group_by}) ({metric})", legend or "all"
 
@@ -134,10 +139,15 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
 
     ``folder`` must be absolute and contain the Tondo dashboard.
     """
-    provisioning = folder / "provisioning"
-    ray_dashboards = platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
-    dashboards = [_dashboard_provider("Tondo", folder), _dashboard_provider("Ray", ray_dashboards)]
-    prometheus = {
+    provisioning_dir = folder / "provisioning"
+    ray_dashboard_dir = (
+        platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
+    )
+    providers = [
+        _dashboard_provider("Tondo", folder),
+        _dashboard_provider("Ray", ray_dashboard_dir),
+    ]
+    datasource = {
         "name": "Prometheus",  # Ray's dashboards expect this name
         "type": "prometheus",
         "access": "proxy",
@@ -145,11 +155,11 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
         "isDefault": True,
     }
     files = {
-        folder / "grafana.ini": _grafana_settings(platform.settings, provisioning),
-        provisioning / "datasources" / "tondo.yaml": _provisioning_yaml(
-            "datasources", [prometheus]
+        folder / "grafana.ini": _grafana_settings(platform.settings, provisioning_dir),
+        provisioning_dir / "datasources" / "tondo.yaml": _provisioning_yaml(
+            "datasources", [datasource]
         ),
-        provisioning / "dashboards" / "tondo.yaml": _provisioning_yaml("providers", dashboards),
+        provisioning_dir / "dashboards" / "tondo.yaml": _provisioning_yaml("providers", providers),
     }
     for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -157,7 +167,7 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
     return list(files)
 
 
-def _grafana_settings(settings: Settings, provisioning: Path) -> str:
+def _grafana_settings(settings: Settings, provisioning_dir: Path) -> str:
     """Returns the contents of ``grafana.ini``.
 
     The Ray dashboard embeds the charts, which requires anonymous access, so Grafana listens on
@@ -176,7 +186,7 @@ enabled = true
 org_role = Viewer
 
 [paths]
-provisioning = {provisioning}
+provisioning = {provisioning_dir}
 """
 
 
@@ -184,5 +194,5 @@ def _dashboard_provider(name: str, folder: Path) -> dict[str, Any]:
     return {"name": name, "folder": name, "type": "file", "options": {"path": str(folder)}}
 
 
-def _provisioning_yaml(name: str, parts: list[dict[str, Any]]) -> str:
-    return yaml.safe_dump({"apiVersion": 1, name: parts}, sort_keys=False)
+def _provisioning_yaml(name: str, entries: list[dict[str, Any]]) -> str:
+    return yaml.safe_dump({"apiVersion": 1, name: entries}, sort_keys=False)

@@ -83,9 +83,9 @@ def _python(platform: Platform) -> Iterator[Finding]:
 
 def _packages(platform: Platform) -> Iterator[Finding]:
     versions = {name: _version(name) for name in _PACKAGES}
-    missing = [name for name, version in versions.items() if version is None]
-    if missing:
-        message = f"missing: {', '.join(missing)}"
+    missing_packages = [name for name, version in versions.items() if version is None]
+    if missing_packages:
+        message = f"missing: {', '.join(missing_packages)}"
         yield Finding("packages", BROKEN, message, "Run: pip install tondo")
     else:
         message = ", ".join(f"{name} {version}" for name, version in versions.items())
@@ -100,10 +100,10 @@ def _version(name: str) -> str | None:
 
 
 def _extras(platform: Platform) -> Iterator[Finding]:
-    missing = list(missing_clients(platform.settings))
-    for error in missing:
+    missing_extras = list(missing_clients(platform.settings))
+    for error in missing_extras:
         yield Finding("extras", BROKEN, error.what, error.hint)
-    if not missing:
+    if not missing_extras:
         yield Finding("extras", OK, "all required client libraries are installed")
 
 
@@ -130,9 +130,9 @@ def _shared_memory(platform: Platform) -> Iterator[Finding]:
 
 
 def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> Finding:
-    free = shutil.disk_usage(path).free
-    message = f"{free / 2**30:.1f} GiB free"
-    if free >= required_bytes:
+    free_bytes = shutil.disk_usage(path).free
+    message = f"{free_bytes / 2**30:.1f} GiB free"
+    if free_bytes >= required_bytes:
         return Finding(name, OK, message)
     return Finding(name, NOTICE, f"{message}, needs {required_bytes / 2**30:.1f} GiB", hint)
 
@@ -147,15 +147,15 @@ def _ports(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is not None:
         yield Finding("ports", OK, "in use by this running installation")
         return
-    for required in required_ports(platform.settings):
-        name = f"port {required.port}"
-        if is_port_free(required.port, required.host):
-            yield Finding(name, OK, f"available for {required.purpose}")
+    for listener in required_ports(platform.settings):
+        name = f"port {listener.port}"
+        if is_port_free(listener.port, listener.host):
+            yield Finding(name, OK, f"available for {listener.purpose}")
         else:
             message = (
-                f"needed for {required.purpose}, in use by {describe_port_owner(required.port)}"
+                f"needed for {listener.purpose}, in use by {describe_port_owner(listener.port)}"
             )
-            yield Finding(name, BROKEN, message, f"Run: export {required.variable}={free_port()}")
+            yield Finding(name, BROKEN, message, f"Run: export {listener.variable}={free_port()}")
 
 
 def _bindings(platform: Platform) -> Iterator[Finding]:
@@ -186,12 +186,12 @@ def _haproxy(platform: Platform) -> Iterator[Finding]:
 
 
 def _online_store(platform: Platform) -> Iterator[Finding]:
-    probe = Version("doctor@0", 1, 0)
+    probe_version = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
         temp_settings = platform.settings.model_copy(update={"home": Path(folder)})
         store = Platform(temp_settings).online()
-        store.write_tail(probe, [(b"k", b"v")])
-        store.drop(probe)
+        store.write_tail(probe_version, [(b"k", b"v")])
+        store.drop(probe_version)
     kind = platform.settings.online.store
     backend = "the local disk" if kind == "embedded" else kind
     yield Finding("online store", OK, f"writes to {backend}")
@@ -219,17 +219,17 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
 
 def _has_head_state(url: str) -> bool:
     """Returns whether KubeRay configured the Ray head to store its state in this Redis server."""
-    redis, head = urlsplit(url), urlsplit(os.environ.get("RAY_REDIS_ADDRESS", ""))
-    return (redis.hostname, redis.port or 6379) == (head.hostname, head.port)
+    redis_url, head_url = urlsplit(url), urlsplit(os.environ.get("RAY_REDIS_ADDRESS", ""))
+    return (redis_url.hostname, redis_url.port or 6379) == (head_url.hostname, head_url.port)
 
 
 def _data_centres(platform: Platform) -> Iterator[Finding]:
     for name, views in platform.missed_by_data_centres().items():
         if views:
-            what = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
+            message = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
             names = dict.fromkeys(view.partition("@")[0] for view in views)
             commands = " && ".join(f"tondo features materialize {view}" for view in names)
-            yield Finding("data centres", NOTICE, what, f"Run: {commands}")
+            yield Finding("data centres", NOTICE, message, f"Run: {commands}")
         else:
             yield Finding("data centres", OK, f"{name} is up to date")
 

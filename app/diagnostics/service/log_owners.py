@@ -17,11 +17,11 @@ from tondo.serving.web.access import subject_of
 class LogAccess:
     """Checks a caller's permission to read log entries written after ``since`` (UTC µs)."""
 
-    def __init__(self, platform: Platform, who: Identity, since: int) -> None:
-        self._who = who
+    def __init__(self, platform: Platform, caller: Identity, since: int) -> None:
+        self._who = caller
         self._history: OwnershipHistory | None = None
         self._parts: dict[str, list[str]] = {}
-        if who.may(Role.OPERATOR, EVERYWHERE):
+        if caller.may(Role.OPERATOR, EVERYWHERE):
             return
         with platform.catalog() as catalog:
             self._history = OwnershipHistory(catalog, since)
@@ -31,19 +31,21 @@ class LogAccess:
 
     def allows_line(self, line: Mapping[str, Any]) -> bool:
         """Returns whether the caller may read a process log line."""
-        subject, at = subject_of_line(line), round(line["time"] * SECOND)
+        subject, timestamp = subject_of_line(line), round(line["time"] * SECOND)
         # A chain's traceback comes from one of its parts, which may belong to another project.
-        return all(self._allows(each, at) for each in (subject, *self._parts.get(subject, ())))
+        return all(
+            self._allows(each, timestamp) for each in (subject, *self._parts.get(subject, ()))
+        )
 
     def allows_prediction(self, family: str, at: int) -> bool:
         """Returns whether the caller may read a model's prediction logged at timestamp ``at``."""
         chain = f"models/{family}"
         return self._allows(chain if chain in self._parts else f"ModelFamily/{family}", at)
 
-    def _allows(self, subject: str, at: int) -> bool:
+    def _allows(self, subject: str, timestamp: int) -> bool:
         if self._history is None:
             return True
-        project = self._history.project_at(subject, at)
+        project = self._history.project_at(subject, timestamp)
         return bool(project) and self._who.may(Role.VIEWER, project)
 
 

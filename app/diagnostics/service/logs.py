@@ -54,24 +54,30 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
     from tondo.app.diagnostics.service.log_owners import LogAccess
 
     cluster = platform.cluster()
-    lines, unreachable = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
+    lines, unreachable_nodes = (
+        ([], []) if cluster is None else logged(cluster, request, since / SECOND)
+    )
     # A request's predictions are shown regardless of their age.
-    access = LogAccess(platform, who, 0 if request else since)
-    lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
-    warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable]
+    log_access = LogAccess(platform, who, 0 if request else since)
+    lines = [
+        line for line in lines if _has_request_id(line, request) and log_access.allows_line(line)
+    ]
+    warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable_nodes]
     rows = [(line["time"], _to_entry(line)) for line in lines]
     if request:
-        rows += _prediction_entries(platform, request, access)
+        rows += _prediction_entries(platform, request, log_access)
     # A request received after startup cannot have log lines from an earlier run.
-    if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
+    if cluster is not None and not (
+        request and any(timestamp >= cluster.started_at for timestamp, _ in rows)
+    ):
         warnings += earlier_run_warnings(platform.home, platform.clock, cluster.started_at, since)
     rows += [(warning["time"], _to_entry(warning)) for warning in warnings]
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
 
-def _has_request_id(line: NodeLogLine, request: str) -> bool:
+def _has_request_id(line: NodeLogLine, request_id: str) -> bool:
     """Returns whether a line's request id matches exactly. An empty id matches every line."""
-    return not request or line.get("request_id") == request
+    return not request_id or line.get("request_id") == request_id
 
 
 def _missing_node_warning(node: str, now: int) -> NodeLogLine:
@@ -118,7 +124,7 @@ def _to_entry(line: NodeLogLine) -> LogEntry:
 
 
 def _prediction_entries(
-    platform: Platform, request: str, access: LogAccess
+    platform: Platform, request_id: str, log_access: LogAccess
 ) -> Iterator[tuple[float, LogEntry]]:
     """Yields a timestamp and log entry for each prediction logged for a request."""
     # Imported lazily to keep the remote log-reading tasks lightweight.
@@ -127,34 +133,34 @@ def _prediction_entries(
 
     if not platform.has_lake:
         return
-    for table in find_request_rows(platform.lake(), request):
+    for table in find_request_rows(platform.lake(), request_id):
         for row in table.to_pylist():
-            at = int(row["logged_at"].timestamp() * SECOND)
-            if not access.allows_prediction(row["family"], at):
+            logged_at = int(row["logged_at"].timestamp() * SECOND)
+            if not log_access.allows_prediction(row["family"], logged_at):
                 continue
-            model, latency = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
+            model, latency_ms = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
             fields = {name: row[name] for name in ("request_id", "row", "degradation")}
             fields |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
             data: LogEntry = {
-                "at": format_time(at),
+                "at": format_time(logged_at),
                 "source": "prediction log",
                 "node": "",
                 "level": "INFO",
-                "text": f"{model} ({row['arm']}) predicted {row[PREDICTION]} in {latency:g} ms",
+                "text": f"{model} ({row['arm']}) predicted {row[PREDICTION]} in {latency_ms:g} ms",
                 "about": fields,
             }
-            yield at / SECOND, data
+            yield logged_at / SECOND, data
 
 
 def read_log_lines(folder: Path, text: str, since: float) -> Iterator[LogLine]:
     """Yields a folder's JSON log lines that contain ``text``, starting at Unix time ``since``."""
-    encoded = orjson.dumps(text)[1:-1]
+    encoded_text = orjson.dumps(text)[1:-1]
     for path in folder.glob(_LOG_FILE_PATTERN):
         if path.stat().st_mtime < since:
             continue
         with path.open("rb") as file:
             lines = (
-                _parse_line(line) for line in file if line.startswith(b"{") and encoded in line
+                _parse_line(line) for line in file if line.startswith(b"{") and encoded_text in line
             )
             yield from (line for line in lines if line and line["time"] >= since)
 
@@ -164,19 +170,22 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine]
     ray = connect(cluster)
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    read = ray.remote(num_cpus=0, max_retries=0, name="logs")(_read_local_lines)
+    read_task = ray.remote(num_cpus=0, max_retries=0, name="logs")(_read_local_lines)
     nodes = [node for node in ray.nodes() if node["Alive"]]
     strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
-    calls = [read.options(scheduling_strategy=each).remote(text, since) for each in strategies]
-    ready, _ = ray.wait(calls, num_returns=len(calls), timeout=_TIMEOUT_S)
-    lines, unreachable = list[NodeLogLine](), list[str]()
-    for node, call in zip(nodes, calls, strict=True):
-        if call in ready:
+    refs = [
+        read_task.options(scheduling_strategy=strategy).remote(text, since)
+        for strategy in strategies
+    ]
+    ready_refs, _ = ray.wait(refs, num_returns=len(refs), timeout=_TIMEOUT_S)
+    lines, unreachable_nodes = list[NodeLogLine](), list[str]()
+    for node, ref in zip(nodes, refs, strict=True):
+        if ref in ready_refs:
             with suppress(ray.exceptions.RayError):  # the node has left the cluster
-                lines += ray.get(call)
+                lines += ray.get(ref)
                 continue
-        unreachable.append(node["NodeManagerHostname"])
-    return lines, unreachable
+        unreachable_nodes.append(node["NodeManagerHostname"])
+    return lines, unreachable_nodes
 
 
 def _read_local_lines(text: str, since: float) -> list[NodeLogLine]:

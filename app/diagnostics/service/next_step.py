@@ -28,13 +28,13 @@ def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
 
     Returns None if no step remains or the caller lacks permission to run it.
     """
-    with platform.catalog() as catalog, platform.gallery() as gallery:
-        command, project = next(_remaining_steps(platform, catalog, gallery, who), ("", ""))
+    with platform.catalog() as catalog, platform.gallery() as registry:
+        command, project = next(_remaining_steps(platform, catalog, registry, who), ("", ""))
     return command if command and can_run_commands(who, command, project) else None
 
 
 def _remaining_steps(
-    platform: Platform, catalog: Catalog, gallery: Gallery, who: Identity
+    platform: Platform, catalog: Catalog, registry: Gallery, caller: Identity
 ) -> Iterator[tuple[str, str]]:
     """Yields the remaining setup steps as (command, project) pairs.
 
@@ -43,41 +43,43 @@ def _remaining_steps(
 
     def visible_resources(kind: str) -> list[Resource]:
         resources = (stored.resource for stored in catalog.list(kind))
-        return [each for each in resources if who.may(Role.VIEWER, each.project)]
+        return [resource for resource in resources if caller.may(Role.VIEWER, resource.project)]
 
-    families = {each.name: each.project for each in visible_resources("ModelFamily")}
+    family_projects = {
+        resource.name: resource.project for resource in visible_resources("ModelFamily")
+    }
     projects = (stored.resource.name for stored in catalog.list("Project"))
-    if not (families or any(who.may(Role.VIEWER, project) for project in projects)):
+    if not (family_projects or any(caller.may(Role.VIEWER, project) for project in projects)):
         yield "tondo apply PROJECT", ""
     library = platform.library()
     tables = platform.lake().tables() if platform.has_lake else ()
-    sources = {each.name: each.project for each in visible_resources("Source")}
+    source_projects = {resource.name: resource.project for resource in visible_resources("Source")}
     for source in library.sources():
         is_empty = source.table not in tables and source.stream is None and source.at is None
-        if is_empty and source.name in sources:
-            yield f"tondo features ingest {source.name} FILE", sources[source.name]
+        if is_empty and source.name in source_projects:
+            yield f"tondo features ingest {source.name} FILE", source_projects[source.name]
     if platform.cluster() is None:
         yield "tondo up", ""
-    for family, project in families.items():
-        versions = gallery.list(family)
+    for family, project in family_projects.items():
+        versions = registry.list(family)
         if not versions:
-            promote = " --promote" if who.may(Role.OWNER, project) else ""
-            yield f"tondo train {family}{promote}", project
-        elif CHAMPION not in aliases_of(gallery.history(family)):
+            promote_flag = " --promote" if caller.may(Role.OWNER, project) else ""
+            yield f"tondo train {family}{promote_flag}", project
+        elif CHAMPION not in aliases_of(registry.history(family)):
             yield f"tondo models promote {versions[-1].name}", project
-    views = {each.name: each.project for each in visible_resources("FeatureView")}
-    for family in families:
-        service = gallery.get(family, CHAMPION).service
+    views = {resource.name: resource.project for resource in visible_resources("FeatureView")}
+    for family in family_projects:
+        service = registry.get(family, CHAMPION).service
         for view in views_to_materialize(platform.online(), library, service):
             # A view that another project shares can only be materialized there.
             yield f"tondo features materialize {view}", views.get(view, EVERYWHERE)
     for deployment in visible_resources("Deployment"):
         spec = DeploymentSpec.model_validate(deployment.spec)
-        version = gallery.get(spec.family, spec.reference)
+        version = registry.get(spec.family, spec.reference)
         request = build_example_request(platform, version, spec.part)
         yield predict_command(spec.served_as, request), deployment.project
 
 
-def views_to_materialize(online: OnlineStore, library: Library, service: str) -> list[str]:
+def views_to_materialize(online_store: OnlineStore, library: Library, service: str) -> list[str]:
     """Returns the names of a feature service's views that have not been materialized."""
-    return unmaterialized_views(online, resolve(library, service))
+    return unmaterialized_views(online_store, resolve(library, service))

@@ -21,22 +21,26 @@ from tondo.app.runs.service.request import job_of
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")
 
 
-def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -> list[StatusRow]:
+def visible_rows(
+    platform: Platform, caller: Identity, rows: Sequence[StatusRow]
+) -> list[StatusRow]:
     """Returns the status rows for the caller's projects and for shared components.
 
     Details of shared components can mention any project, so they are hidden unless the caller can
     view all projects.
     """
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if caller.may(Role.OPERATOR, EVERYWHERE):
         return list(rows)
-    projects, visible = _subject_projects(platform, rows), []
+    projects, filtered_rows = _subject_projects(platform, rows), []
     for row in rows:
         project = projects.get(row.subject, "")
-        if who.may(Role.VIEWER, project):
-            visible.append(replace(row, why=adapt_hint_to_role(who, row.why, project)))
+        if caller.may(Role.VIEWER, project):
+            filtered_rows.append(replace(row, why=adapt_hint_to_role(caller, row.why, project)))
         elif not row.subject:
-            visible.append(replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR))
-    return visible
+            filtered_rows.append(
+                replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR)
+            )
+    return filtered_rows
 
 
 def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
@@ -69,14 +73,16 @@ def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[
     """Maps each resource that a status row can refer to (its subject) to the owning project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
-    families = projects_by_family(platform)
-    projects = {each.address: resource_project(each, families) for each in resources}
+    family_projects = projects_by_family(platform)
+    projects = {
+        resource.address: resource_project(resource, family_projects) for resource in resources
+    }
     cluster = platform.cluster()
     if cluster is not None and any(row.subject.startswith(JOBS) for row in rows):
         with suppress(TondoError):  # the status must work while parts of the platform fail
             projects |= {
                 f"{JOBS}{job}": project for job, project in unfinished_jobs(cluster).items()
             }
-    runs = (each for each in resources if each.kind == "Run")
+    runs = (resource for resource in resources if resource.kind == "Run")
     projects |= {f"{JOBS}{job_of(run.name)}": projects[run.address] for run in runs}
     return projects | projects_by_subject(resources)

@@ -91,16 +91,16 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLe
         if project:
             catalog.get("Project", project)
         resources = catalog.resources("Chain", "Deployment", "Project")
-        created = catalog.creation_times("Chain", "Deployment") if snapshot.downtime else {}
+        creation_times = catalog.creation_times("Chain", "Deployment") if snapshot.downtime else {}
         signals = replace(snapshot.signals, unserved=_unserved_reasons(catalog))
     projects, levels = project_specs(resources), []
     for model, resource in (
         served_models(resources) | dict(chains_by_model_name(resources))
     ).items():
         if project in ("", resource.project):
-            spec, since = projects[resource.project], created.get(resource.address, 0)
+            spec, created_at = projects[resource.project], creation_times.get(resource.address, 0)
             month, hour = (
-                snapshot.period(model, length, since) for length in (WINDOW, RECENT_WINDOW)
+                snapshot.period(model, duration, created_at) for duration in (WINDOW, RECENT_WINDOW)
             )
             health = signals.health(model, resource.address, spec.slo.availability)
             levels.append(ModelServiceLevels(model, resource, spec, month, hour, health))
@@ -111,29 +111,40 @@ def unhealthy_deployments(platform: Platform, deployments: Iterable[Resource]) -
     """Returns the health of the unhealthy deployments, keyed by name."""
     with platform.catalog() as catalog:
         projects = project_specs(catalog.resources("Project"))
-        unserved = _unserved_reasons(catalog)
-    signals = replace(_LedgerSnapshot(platform).signals, unserved=unserved)
-    health = {}
-    for each in deployments:
-        model, slo = each.spec.get("model") or each.spec["family"], projects[each.project].slo
-        health[each.name] = signals.health(model, each.address, slo.availability)
-    return {name: each for name, each in health.items() if each.state != "ok"}
+        unserved_reasons = _unserved_reasons(catalog)
+    signals = replace(_LedgerSnapshot(platform).signals, unserved=unserved_reasons)
+    health_by_name = {}
+    for deployment in deployments:
+        model, slo = (
+            deployment.spec.get("model") or deployment.spec["family"],
+            projects[deployment.project].slo,
+        )
+        health_by_name[deployment.name] = signals.health(
+            model, deployment.address, slo.availability
+        )
+    return {
+        name: deployment for name, deployment in health_by_name.items() if deployment.state != "ok"
+    }
 
 
 def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
     """Returns why each unavailable deployment or chain is not serving, keyed by address."""
-    stored = catalog.list("Chain", "Deployment")
-    deployments = (each for each in stored if each.resource.kind == "Deployment")
+    stored_resources = catalog.list("Chain", "Deployment")
+    deployments = (each for each in stored_resources if each.resource.kind == "Deployment")
     reasons = {
         d.resource.address: reason for d in deployments if (reason := not_serving_reason(d.status))
     }
     if not reasons:
         return {}
-    resources = [each.resource for each in stored]
-    models = {model for model, each in served_models(resources).items() if each.address in reasons}
+    resources = [each.resource for each in stored_resources]
+    unserved_models = {
+        model for model, each in served_models(resources).items() if each.address in reasons
+    }
     for chain in chains_by_model_name(resources).values():
-        if parts := [part["name"] for part in chain.spec["parts"] if part["model"] in models]:
-            reasons[chain.address] = f"{UNSERVED} for its part {parts[0]}"
+        if unserved_parts := [
+            part["name"] for part in chain.spec["parts"] if part["model"] in unserved_models
+        ]:
+            reasons[chain.address] = f"{UNSERVED} for its part {unserved_parts[0]}"
     return reasons
 
 
@@ -153,7 +164,9 @@ class _LedgerSnapshot:
         elif coverage.until is not None:  # recorded in the ledger at the next start
             self._ongoing = Downtime(coverage.until, now)
             self.downtime.append(self._ongoing)
-        self._downtime_since = cache(lambda at: sum(each.length(at) for each in self.downtime))
+        self._downtime_since = cache(
+            lambda since: sum(outage.length(since) for outage in self.downtime)
+        )
         alerts, _ = AlertStore(platform.home.alerts).read(now)
         self.signals = HealthSignals(
             is_running=is_running,
@@ -174,13 +187,15 @@ class _LedgerSnapshot:
             self._counts(duration).get(model, _ZERO_COUNTS),
             max(self._now - duration, created_at),
         )
-        estimated = self._coverage.estimates.get(duration, {}).get(model, 0)
+        estimated_requests = self._coverage.estimates.get(duration, {}).get(model, 0)
         if missed_requests := round(
             self._coverage.rates.get(model, 0) * self._ongoing.length(start)
         ):
             counts = replace(counts, failed=counts.failed + missed_requests)
-        downtime, unobserved = self._downtime_since(start), min(self._unobserved, duration)
-        return Period(counts, self._now - start, estimated + missed_requests, downtime, unobserved)
+        downtime, unobserved_us = self._downtime_since(start), min(self._unobserved, duration)
+        return Period(
+            counts, self._now - start, estimated_requests + missed_requests, downtime, unobserved_us
+        )
 
 
 def _started_at(platform: Platform) -> int:
@@ -203,10 +218,10 @@ def service_levels(
         return [{**model.data(), "freshness": []} for model in models]
     with platform.catalog() as catalog:
         services = services_by_family(catalog.resources("ModelFamily"))
-    sources, rows = _FreshnessCache(platform, platform.clock.now()), list[DeploymentSlo]()
+    freshness_cache, rows = _FreshnessCache(platform, platform.clock.now()), list[DeploymentSlo]()
     for model in models:
         service = services.get(model.deployment.spec.get("family", ""))  # a chain has none
-        freshness = sources.of(service, model.promised.slo.freshness) if service else []
+        freshness = freshness_cache.of(service, model.promised.slo.freshness) if service else []
         rows.append({**model.data(), "freshness": freshness})
     return rows
 

@@ -88,10 +88,10 @@ def status(platform: Platform) -> list[StatusRow]:
     """Returns the status of every process and deployment, even if the cluster is unreachable."""
     cluster = read_cluster(platform.home.cluster)
     with platform.catalog() as catalog:
-        stored = catalog.list()
+        stored_resources = catalog.list()
     library = platform.library()
-    view_rows = _unmaterialized_view_rows(platform, library, stored)
-    deployments = [each for each in stored if each.resource.kind == "Deployment"]
+    view_rows = _unmaterialized_view_rows(platform, library, stored_resources)
+    deployments = [each for each in stored_resources if each.resource.kind == "Deployment"]
     snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
         if cluster and cluster.alive()
@@ -113,7 +113,7 @@ def status(platform: Platform) -> list[StatusRow]:
         *_actor_rows(platform.settings, library, snapshot),
         *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in snapshot.jobs),
         *map(_deployment_row, deployments),
-        *_draining_rows(platform.home, stored),
+        *_draining_rows(platform.home, stored_resources),
         *view_rows,
     ]
 
@@ -155,19 +155,21 @@ def _query(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot:
     from tondo.serving.on_ray import app_name, own_replicas
 
     ray = connect(cluster)
-    states = _actor_states(cluster)
-    control: Mapping[str, Any] = {}
-    if NAME in states:
+    actor_states = _actor_states(cluster)
+    control_status: Mapping[str, Any] = {}
+    if NAME in actor_states:
         try:
             actor = ray.get_actor(NAME, namespace=NAMESPACE)
-            control = ray.get(actor.status.remote(), timeout=_TIMEOUT_S)
+            control_status = ray.get(actor.status.remote(), timeout=_TIMEOUT_S)
         except Exception as error:
-            control = {"failure": f"{type(error).__name__}: {error}".splitlines()[0]}
-    streams = [n for n, state in states.items() if n.startswith(f"{STREAM}:") and state == "ALIVE"]
+            control_status = {"failure": f"{type(error).__name__}: {error}".splitlines()[0]}
+    stream_workers = [
+        n for n, state in actor_states.items() if n.startswith(f"{STREAM}:") and state == "ALIVE"
+    ]
     return ClusterSnapshot(
-        states,
-        worker_health(streams, _TIMEOUT_S),
-        control,
+        actor_states,
+        worker_health(stream_workers, _TIMEOUT_S),
+        control_status,
         {tier: _serve_state(app_name(tier)) for tier in settings.serving.places},
         _query_or_default(partial(running_jobs, cluster), ()),
         _query_or_default(own_replicas, {}),  # the rows of the shared replicas report it
@@ -215,38 +217,53 @@ def _ray_row(cluster: Cluster) -> StatusRow:
     if not cluster.owned:
         return StatusRow("ray", UP, UP, f"joined at {cluster.address}")
     processes = cluster_processes(cluster)
-    memory = total_private_memory(processes) / 2**20
+    memory_mib = total_private_memory(processes) / 2**20
     return StatusRow(
-        "ray", UP, UP, f"{len(processes)} processes, {memory:,.0f} MiB, {cluster.address}"
+        "ray", UP, UP, f"{len(processes)} processes, {memory_mib:,.0f} MiB, {cluster.address}"
     )
 
 
 def _control_row(snapshot: ClusterSnapshot) -> StatusRow:
-    control = snapshot.control
-    if not control:
+    control_status = snapshot.control
+    if not control_status:
         return StatusRow("tondo:control", UP, DOWN, "restart it: tondo up")
-    if "failure" in control:
-        return StatusRow("tondo:control", UP, "not answering", control["failure"])
-    counts = f"{control['steps']} steps, {control['failures']} failed"
-    last_failure = f"; last: {control['last_failure']}" if control["last_failure"] else ""
+    if "failure" in control_status:
+        return StatusRow("tondo:control", UP, "not answering", control_status["failure"])
+    counts = f"{control_status['steps']} steps, {control_status['failures']} failed"
+    last_failure = (
+        f"; last: {control_status['last_failure']}" if control_status["last_failure"] else ""
+    )
     return StatusRow("tondo:control", UP, UP, counts + last_failure)
 
 
 def _serving_rows(settings: Settings, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
-    minimum, maximum = settings.min_replicas, settings.serving.replica_limit
-    desired = str(minimum) if maximum == minimum else f"{minimum} to {maximum}"
-    for tier, (state, running) in snapshot.serving.items():
+    min_replicas, max_replicas = settings.min_replicas, settings.serving.replica_limit
+    desired_replicas = (
+        str(min_replicas) if max_replicas == min_replicas else f"{min_replicas} to {max_replicas}"
+    )
+    for tier, (state, running_replicas) in snapshot.serving.items():
         name = f"predictor replicas, tier {tier}" if tier else "predictor replicas"
-        reason = "" if running is not None and minimum <= running <= maximum else state
-        yield StatusRow(name, desired, "-" if running is None else str(running), reason)
-    for model, dedicated in sorted(snapshot.own.items()):
-        reason = "" if minimum <= dedicated.running <= maximum else dedicated.state
-        routing = "" if dedicated.is_asked else "served by the shared replicas"
-        notes = "; ".join(filter(None, (reason, routing)))
+        reason = (
+            ""
+            if running_replicas is not None and min_replicas <= running_replicas <= max_replicas
+            else state
+        )
+        yield StatusRow(
+            name,
+            desired_replicas,
+            "-" if running_replicas is None else str(running_replicas),
+            reason,
+        )
+    for model, dedicated_app in sorted(snapshot.own.items()):
+        reason = (
+            "" if min_replicas <= dedicated_app.running <= max_replicas else dedicated_app.state
+        )
+        routing_note = "" if dedicated_app.is_asked else "served by the shared replicas"
+        notes = "; ".join(filter(None, (reason, routing_note)))
         yield StatusRow(
             f"predictor replicas, {model}",
-            desired,
-            str(dedicated.running),
+            desired_replicas,
+            str(dedicated_app.running),
             notes,
             f"models/{model}",
         )
@@ -280,13 +297,17 @@ def _actor_rows(settings: Settings, library: Library, snapshot: ClusterSnapshot)
     from tondo.app.cluster.service.loop.plane import desired_actors
     from tondo.app.installation.actor_names import stream_actors
 
-    streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
-    rows, caches = [], settings.online.cache_actors
-    for name in sorted(desired_actors(library, caches, snapshot.apart)):
+    stream_subjects = {
+        name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)
+    }
+    rows, cache_count = [], settings.online.cache_actors
+    for name in sorted(desired_actors(library, cache_count, snapshot.apart)):
         state = snapshot.actors.get(name, "DEAD")
         is_up = state == "ALIVE"
         reason = _format_worker_health(snapshot.streams.get(name)) if is_up else state.lower()
-        rows.append(StatusRow(name, UP, UP if is_up else DOWN, reason, streams.get(name, "")))
+        rows.append(
+            StatusRow(name, UP, UP if is_up else DOWN, reason, stream_subjects.get(name, ""))
+        )
     return rows
 
 
@@ -326,13 +347,13 @@ def _format_message_counts(health: StreamWorkerHealth) -> str:
     return f"{text} ({', '.join(details)})" if details else text
 
 
-def _draining_rows(home: Home, stored: tuple[StoredResource, ...]) -> list[StatusRow]:
+def _draining_rows(home: Home, stored_resources: tuple[StoredResource, ...]) -> list[StatusRow]:
     """Returns rows for models that are still served after their deployment was deleted."""
     state = load_state(home.serving_state)
-    deployed = deployed_models(each.resource for each in stored)
+    deployed_names = deployed_models(each.resource for each in stored_resources)
     models = () if state is None else state.models
     draining_versions = {
-        m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT
+        m.name: m.version for m in models if m.name not in deployed_names and m.arm == CURRENT
     }
     return [
         StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {version}", subject=f"models/{name}")
@@ -348,23 +369,29 @@ def is_draining_row(process: str, model: str) -> bool:
     return process == _DRAINING_PREFIX + model if model else process.startswith(_DRAINING_PREFIX)
 
 
-def _deployment_row(stored: StoredResource) -> StatusRow:
-    status, ready = stored.status, stored.status.condition("Ready")
-    serving = status.detail.get("serving")
+def _deployment_row(deployment: StoredResource) -> StatusRow:
+    status, ready_condition = deployment.status, deployment.status.condition("Ready")
+    serving_version = status.detail.get("serving")
     unserved_reason = not_serving_reason(status)
-    running = f"version {serving['version']}" if serving and not unserved_reason else "-"
-    reason = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
-    if serving and unserved_reason:
+    running_label = (
+        f"version {serving_version['version']}" if serving_version and not unserved_reason else "-"
+    )
+    reason = (
+        ""
+        if status.phase == "Steady"
+        else f"{status.phase}: {ready_condition.message if ready_condition else ''}"
+    )
+    if serving_version and unserved_reason:
         reason = f"{status.phase}: {unserved_reason}"
-    address = stored.resource.address
-    return StatusRow(address, _format_reference(stored), running, reason, address)
+    address = deployment.resource.address
+    return StatusRow(address, _format_reference(deployment), running_label, reason, address)
 
 
 def _unmaterialized_view_rows(
-    platform: Platform, library: Library, stored: tuple[StoredResource, ...]
+    platform: Platform, library: Library, stored_resources: tuple[StoredResource, ...]
 ) -> list[StatusRow]:
     """Returns a row for each unmaterialized view that a deployed model depends on."""
-    resources = [each.resource for each in stored]
+    resources = [each.resource for each in stored_resources]
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
     services = {
         service for family, service in services_by_family(resources).items() if family in families

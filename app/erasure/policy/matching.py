@@ -20,11 +20,15 @@ class Match(IntEnum):
 class KeyMatcher:
     """Searches bytes for any encoding of a key, ignoring matches inside known longer keys."""
 
-    def __init__(self, forms: Sequence[bytes], longer: Iterable[bytes] = ()) -> None:
-        self._longer = set(longer)
+    def __init__(self, encodings: Sequence[bytes], longer_keys: Iterable[bytes] = ()) -> None:
+        self._longer = set(longer_keys)
         self._spans = {
-            form: {(other.find(form), len(other)) for other in self._longer if form in other}
-            for form in forms
+            encoding: {
+                (longer_key.find(encoding), len(longer_key))
+                for longer_key in self._longer
+                if encoding in longer_key
+            }
+            for encoding in encodings
         }
 
     def match(self, data: Any, *, is_value: bool = False) -> Match:
@@ -37,30 +41,34 @@ class KeyMatcher:
         return result
 
     def _matches(self, data: Any, is_value: bool) -> Iterator[Match]:
-        for form, spans in self._spans.items():
-            start = data.find(form, 0)
+        for encoding, spans in self._spans.items():
+            start = data.find(encoding, 0)
             while start >= 0:
                 candidates = ((start - offset, start - offset + size) for offset, size in spans)
-                others = [(a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer]
+                longer_key_spans = [
+                    (a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer
+                ]
                 # In a file, the key and the start of the next value can spell a longer key.
-                if any(is_value or _is_delimited(data, *span) for span in others):
+                if any(is_value or _is_delimited(data, *span) for span in longer_key_spans):
                     yield Match.OTHER
                 else:
-                    end = start + len(form)
-                    is_inside = (
+                    end = start + len(encoding)
+                    is_inside_word = (
                         data[max(start - 1, 0) : start].isalnum() or data[end : end + 1].isalnum()
                     )
-                    is_unsure = (others or is_inside) and not _is_delimited(data, start, end)
-                    yield Match.UNSURE if is_unsure else Match.KEY
-                start = data.find(form, start + 1)
+                    is_ambiguous = (longer_key_spans or is_inside_word) and not _is_delimited(
+                        data, start, end
+                    )
+                    yield Match.UNSURE if is_ambiguous else Match.KEY
+                start = data.find(encoding, start + 1)
 
 
 def _is_delimited(data: Any, start: int, end: int) -> bool:
     """Checks whether a span is quoted or length-prefixed, as in msgpack, Avro or Parquet."""
-    before, size = data[max(start - 4, 0) : start], end - start
-    if before.endswith(b'"') and data[end : end + 2].lstrip(b"\\").startswith(b'"'):
+    prefix, size = data[max(start - 4, 0) : start], end - start
+    if prefix.endswith(b'"') and data[end : end + 2].lstrip(b"\\").startswith(b'"'):
         return True
-    lengths = [size.to_bytes(4, "big"), size.to_bytes(4, "little")]
+    length_prefixes = [size.to_bytes(4, "big"), size.to_bytes(4, "little")]
     if size < 64:
-        lengths += [bytes([2 * size]), bytes([0xA0 + size] if size < 32 else [0xD9, size])]
-    return bool(before.endswith(tuple(lengths)))
+        length_prefixes += [bytes([2 * size]), bytes([0xA0 + size] if size < 32 else [0xD9, size])]
+    return bool(prefix.endswith(tuple(length_prefixes)))

@@ -56,9 +56,9 @@ class CopyTracer:
 
     def trace_run(self, folder: Path) -> CopiedData:
         """Describes the label data copied by a run that trained on served features."""
-        origins, served = read_origins(folder), folder / SERVED
-        if not origins and served.exists():  # written by an earlier release
-            columns = {name: name for name in schema_of(served).names}
+        origins, served_path = read_origins(folder), folder / SERVED
+        if not origins and served_path.exists():  # written by an earlier release
+            columns = {name: name for name in schema_of(served_path).names}
             origins = [
                 Origin(table, columns, version.family)
                 for version in self._versions.get(folder.name, ())
@@ -84,16 +84,16 @@ class CopyTracer:
             owners.union(*map(inventory.model_projects, families)),
         )
 
-    def _guess_key_columns(self, spine: Path) -> KeyOwnership:
+    def _guess_key_columns(self, spine_path: Path) -> KeyOwnership:
         """Marks possible key columns as undecided, for a training set with no recorded origin.
 
         Any table that contains all the spine's columns is a possible origin. If labels were joined,
         so is any table that contains the key columns.
         """
         lineage = self._lineage
-        if not spine.exists():
+        if not spine_path.exists():
             return {}
-        names = tuple(name for name in schema_of(spine).names if name != LABEL)
+        names = tuple(name for name in schema_of(spine_path).names if name != LABEL)
         return {
             columns: None
             for table in lineage.tables
@@ -106,7 +106,7 @@ class CopyTracer:
     def _versions(self) -> dict[str, list[ModelVersion]]:
         """Model versions by training set ID, or by run ID if they have no training set."""
         versions = defaultdict[str, list[ModelVersion]](list)
-        with self._platform.gallery() as gallery:
-            for version in gallery.list():
+        with self._platform.gallery() as registry:
+            for version in registry.list():
                 versions[version.lineage.training_set or version.lineage.run_id].append(version)
         return versions

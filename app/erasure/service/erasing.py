@@ -36,28 +36,32 @@ def erase(
         return _erase(scope, report)
 
 
-def _erase(scope: Scope, report: ProgressCallback) -> ErasureResult:
+def _erase(scope: Scope, report_progress: ProgressCallback) -> ErasureResult:
     platform = scope.platform
     proofs: list[ErasureResult] = []
 
-    def clean(restart_replicas: Callable[[], None] | None = None) -> None:
-        proofs.append(job.clean(scope, report, restart_replicas))
+    def clean_locations(restart_replicas: Callable[[], None] | None = None) -> None:
+        proofs.append(job.clean(scope, report_progress, restart_replicas))
 
     if platform.cluster() is None:
         with up.lifecycle_lock(platform, "tondo features erase"):
             job.begin(scope)
-            clean()
+            clean_locations()
     else:
         job.begin(scope)  # it needs the control plane, which the restart stops
-        up.restart(platform, report, serve_all, clean)
+        up.restart(platform, report_progress, serve_all, clean_locations)
     job.finish(scope, proofs[0])
-    backups = erase_in_backups(platform, lambda home: job.clean(scope.at(home), report), report)
-    if not backups:
+    backup_results = erase_in_backups(
+        platform, lambda home: job.clean(scope.at(home), report_progress), report_progress
+    )
+    if not backup_results:
         return proofs[0]
-    nothing_to_do = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
-    proof: ErasureResult = {**proofs[0], "backups": backups}
+    nothing_to_do = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backup_results)
+    proof: ErasureResult = {**proofs[0], "backups": backup_results}
     if leftovers := [
-        f"backup {row['backup']} was not fully erased" for row in backups if has_leftovers(row)
+        f"backup {row['backup']} was not fully erased"
+        for row in backup_results
+        if has_leftovers(row)
     ]:
         nothing_to_do = False
         if proof["complete"]:  # otherwise, the failure is already in the audit log

@@ -53,8 +53,10 @@ def input_key_features(lineage: Lineage, family: str, keys: Iterable[tuple[str, 
 
 def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
     """Returns the source columns that may put the key in other entities' online features."""
-    stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
-    return {*stored}.intersection(_source_key_columns(lineage, view.source)) - {*view.entity.keys}
+    stored_columns = chain(*(_stored_columns(each) for each in view.aggregations.values()))
+    return {*stored_columns}.intersection(_source_key_columns(lineage, view.source)) - {
+        *view.entity.keys
+    }
 
 
 def _stored_columns(aggregation: Aggregation) -> list[str]:
@@ -94,25 +96,25 @@ def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
 
 
 def _output_key_features(
-    lineage: Lineage, roles: Iterable[tuple[str, FeatureView]], requests: list[RequestView]
+    lineage: Lineage, roles: Iterable[tuple[str, FeatureView]], request_views: list[RequestView]
 ) -> KeyValues:
     refs = {
         f"{role}:{name}": is_number
         for role, view in roles
         for name, is_number in _view_key_features(lineage, view).items()
     }
-    for _ in requests if refs else ():  # request views can read each other, in any order
-        for view in requests:
+    for _ in request_views if refs else ():  # request views can read each other, in any order
+        for view in request_views:
             features = _with_derived(refs, view.features)
             refs |= {f"{view.name}:{name}": False for name in view.features if name in features}
     return {ref.replace(":", "__"): is_number for ref, is_number in refs.items()}
 
 
-def _with_derived(features: KeyValues, derived: Mapping[str, Expr]) -> KeyValues:
+def _with_derived(features: KeyValues, derived_features: Mapping[str, Expr]) -> KeyValues:
     """Returns ``features`` plus all features derived from them."""
     new_features = {
         name: False
-        for name, expr in derived.items()
+        for name, expr in derived_features.items()
         if name not in features and not features.keys().isdisjoint(read_features(expr))
     }
-    return _with_derived(features | new_features, derived) if new_features else features
+    return _with_derived(features | new_features, derived_features) if new_features else features

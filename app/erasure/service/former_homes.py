@@ -16,14 +16,14 @@ def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
     Returns two lists of messages: one for homes that may still contain the entity's data, and one
     for homes from which it was already erased.
     """
-    root, leftovers, erased = home.root.absolute(), list[str](), list[str]()
+    root, leftovers, erased_copies = home.root.absolute(), list[str](), list[str]()
     name = glob.escape(root.name)
     for folder in sorted(root.parent.glob(f"{name}.before-*/")):
-        proofs, proof = Home(folder).erasures, None
-        if (proofs / "salt").exists():
-            proof = latest_proof(proofs, key_hash(proofs, subject))
+        proofs_dir, proof = Home(folder).erasures, None
+        if (proofs_dir / "salt").exists():
+            proof = latest_proof(proofs_dir, key_hash(proofs_dir, subject))
         if proof is not None and proof["state"] == "done":
-            erased.append(f"any data written to former home {folder} after {proof['at']}")
+            erased_copies.append(f"any data written to former home {folder} after {proof['at']}")
         else:
             leftovers.append(
                 f"{folder} was replaced by a restore but may still contain the entity's data: "
@@ -35,4 +35,4 @@ def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
             f"{folder} is left over from a transfer or restore and may contain the entity's data: "
             "remove it, then erase again"
         )
-    return leftovers, erased
+    return leftovers, erased_copies

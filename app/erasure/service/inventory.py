@@ -75,7 +75,9 @@ class BatchTable:
 class Inventory:
     """The version history of every definition, keyed by stored name. Current versions come last."""
 
-    def __init__(self, current: Sequence[StoredResource], former: Iterable[Resource]) -> None:
+    def __init__(
+        self, current_resources: Sequence[StoredResource], former_resources: Iterable[Resource]
+    ) -> None:
         self.entities = defaultdict[str, list[OwnedVersion[Entity]]](list)
         self.sources = defaultdict[str, list[OwnedVersion[Source]]](list)
         self.views = defaultdict[str, list[OwnedVersion[FeatureView]]](list)
@@ -87,12 +89,14 @@ class Inventory:
         self.batches: dict[str, BatchTable] = {}
         self._families = defaultdict[str, set[str]](set)
         self._runs: dict[str, Resource] = {}
-        resources = [(resource, False) for resource in former]
-        resources += [(s.resource, True) for s in sorted(current, key=lambda s: s.updated_at)]
+        resources = [(resource, False) for resource in former_resources]
+        resources += [
+            (s.resource, True) for s in sorted(current_resources, key=lambda s: s.updated_at)
+        ]
         self._renamed = _renamed_projects(resources)
         self.projects = {self._project(resource) for resource, _ in resources} - {""}
         """All projects, including deleted ones."""
-        self.current_projects = {self._project(each.resource) for each in current} - {""}
+        self.current_projects = {self._project(each.resource) for each in current_resources} - {""}
         for resource, is_current in resources:
             self._add(resource, self._project(resource) or self.only_project or "", is_current)
 
@@ -117,7 +121,9 @@ class Inventory:
     def is_deleted(self, entity: EntityId) -> bool:
         """Checks whether an entity definition has been deleted."""
         versions = self.entities.get(entity.name, ())
-        return not any(each.is_current and each.project == entity.project for each in versions)
+        return not any(
+            version.is_current and version.project == entity.project for version in versions
+        )
 
     def view_use(self, view: OwnedVersion[FeatureView]) -> ViewUse:
         """Returns the ``ViewUse`` for a view reading its own source."""
@@ -155,19 +161,21 @@ class Inventory:
     def plan_uses(self, plan: ServicePlan) -> list[ViewUse]:
         """Returns the views a compiled plan reads, each attributed to the view's project."""
         return [
-            replace(self.view_use(self._resolve_owner(part.view)), columns=part.key_columns)
-            for part in plan.views
+            replace(
+                self.view_use(self._resolve_owner(view_plan.view)), columns=view_plan.key_columns
+            )
+            for view_plan in plan.views
         ]
 
     def model_projects(self, name: str) -> frozenset[str]:
         """Returns every project that has ever owned a model family or chain with this name."""
-        return frozenset(each.project for each in self.models.get(name, ()))
+        return frozenset(version.project for version in self.models.get(name, ()))
 
     def plan_projects(self, plan: ServicePlan) -> frozenset[str]:
         """Returns the projects that own a plan's service, falling back to its views' owners."""
         if services := self.services.get(plan.name):
             return frozenset({services[-1].project})
-        views = (part.view for part in plan.views if self.views.get(part.view.name))
+        views = (view_plan.view for view_plan in plan.views if self.views.get(view_plan.view.name))
         return frozenset(self._resolve_owner(view).project for view in views)
 
     def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
@@ -182,39 +190,39 @@ class Inventory:
         name, _, fingerprint = view_id.partition("@")
         versions = self.views.get(name, [])
         return [
-            each for each in versions if matches_fingerprint(each.item, fingerprint)
+            version for version in versions if matches_fingerprint(version.item, fingerprint)
         ] or versions
 
     def _project(self, resource: Resource) -> str:
         return self.current_name(resource.name if resource.kind == "Project" else resource.project)
 
     def _add(self, resource: Resource, project: str, is_current: bool) -> None:
-        spec, owned = resource.spec, OwnedVersion(resource, project, is_current)
+        spec, owned_version = resource.spec, OwnedVersion(resource, project, is_current)
         if (definition := resource.definition) is not None:
             self._versions(definition).append(OwnedVersion(definition, project, is_current))
         elif resource.kind in ("Chain", "ModelFamily"):
-            self.models[spec.get("model") or resource.name].append(owned)
+            self.models[spec.get("model") or resource.name].append(owned_version)
         elif resource.kind == "Deployment":
             self._families[spec.get("model") or spec["family"]].add(spec["family"])
         elif resource.kind == "Monitor":
-            self.monitors[resource.name].append(owned)
+            self.monitors[resource.name].append(owned_version)
         elif resource.kind == "Run":
             self._runs[resource.name] = resource
 
     def _versions(self, definition: Definition) -> list[OwnedVersion[Any]]:
-        by_kind: dict[type, dict[str, Any]] = {
+        versions_by_type: dict[type, dict[str, Any]] = {
             Entity: self.entities,
             Source: self.sources,
             FeatureView: self.views,
             RequestView: self.requests,
             FeatureService: self.services,
         }
-        versions: list[OwnedVersion[Any]] = by_kind[type(definition)][definition.name]
+        versions: list[OwnedVersion[Any]] = versions_by_type[type(definition)][definition.name]
         return versions
 
     def _entity_of(self, view: OwnedVersion[FeatureView]) -> EntityId:
         name = view.item.entity.name
-        owners = [each.project for each in self.entities.get(name, ())]
+        owners = [version.project for version in self.entities.get(name, ())]
         is_same_project = not owners or (not view.is_current and view.project in owners)
         return EntityId(name, view.project if is_same_project else owners[-1])
 
@@ -223,10 +231,10 @@ class Inventory:
     ) -> OwnedVersion[FeatureView]:
         """Finds the project that defined a view, preferring ``reader`` if several did."""
         versions = self.views.get(view.name, [])
-        matches = [each for each in versions if each.item == view] or versions
+        matches = [version for version in versions if version.item == view] or versions
         if not matches:
             return OwnedVersion(view, self.only_project or "", is_current=True)
-        reader_versions = [each for each in matches if each.project == reader]
+        reader_versions = [version for version in matches if version.project == reader]
         return replace((reader_versions or matches)[-1], item=view)
 
     def _build_view_use(
@@ -251,7 +259,7 @@ class Inventory:
         elif (address := member.partition(":")[0]) not in seen:
             name, is_pinned, _ = address.partition("@")
             views = self.view_versions(address) if is_pinned else self.views.get(name, [])[-1:]
-            yield from ((each.item, each.item.entity.keys) for each in views)
+            yield from ((version.item, version.item.entity.keys) for version in views)
             for request in self.requests.get(name, ()):
                 yield from self._member_views(request.item, seen | {address})
 
@@ -260,15 +268,15 @@ class Inventory:
             return {model.spec["service"]}
         parts = (part["model"] for part in model.spec["parts"])
         families = {family for part in parts for family in self._families.get(part, ())}
-        versions = (each.item for family in families for each in self.models.get(family, ()))
-        return {each.spec["service"] for each in versions if each.kind == "ModelFamily"}
+        versions = (version.item for family in families for version in self.models.get(family, ()))
+        return {version.spec["service"] for version in versions if version.kind == "ModelFamily"}
 
 
 def read_inventory(platform: Platform) -> Inventory:
     """Builds an inventory from the installation's catalog and lake."""
     with platform.catalog() as catalog:
-        former = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
-        inventory = Inventory(catalog.list(*_KINDS, "Run"), former)
+        former_resources = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
+        inventory = Inventory(catalog.list(*_KINDS, "Run"), former_resources)
     inventory.batches.update(_batch_tables(platform))
     return inventory
 
@@ -293,9 +301,17 @@ def _dtype_of(arrow_type: Any) -> DType:
 
 def _renamed_projects(resources: Sequence[tuple[Resource, bool]]) -> dict[str, str]:
     """Maps the former name of each renamed project to its current name."""
-    projects = [each for each, _ in resources if each.kind == "Project" and each.origin]
-    latest = {project.origin: project.name for project in projects}
-    in_use = {
-        each.project for each, is_current in resources if is_current and each.kind in DEFINITIONS
+    projects = [
+        resource for resource, _ in resources if resource.kind == "Project" and resource.origin
+    ]
+    latest_names = {project.origin: project.name for project in projects}
+    active_projects = {
+        resource.project
+        for resource, is_current in resources
+        if is_current and resource.kind in DEFINITIONS
     }
-    return {each.name: latest[each.origin] for each in projects if each.name not in in_use}
+    return {
+        resource.name: latest_names[resource.origin]
+        for resource in projects
+        if resource.name not in active_projects
+    }

@@ -71,9 +71,9 @@ def parse_subject(library: Library, name: str, key: Mapping[str, str]) -> Subjec
         if column not in entity.keys:
             hint = did_you_mean(column, entity.keys, "keys")
             raise BadInput(f"entity {name!r} has no key column {column!r}", hint)
-    if missing := [column for column in entity.keys if column not in key]:
-        hint = f"Add {' '.join(f'--key {column}=…' for column in missing)}."
-        raise BadInput(f"the key for entity {name!r} is missing {', '.join(missing)}", hint)
+    if missing_columns := [column for column in entity.keys if column not in key]:
+        hint = f"Add {' '.join(f'--key {column}=…' for column in missing_columns)}."
+        raise BadInput(f"the key for entity {name!r} is missing {', '.join(missing_columns)}", hint)
     values = [
         parse_typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)
     ]
@@ -109,10 +109,10 @@ def begin(scope: Scope) -> None:
 
     This step runs first so that projects are notified even if the erasure is interrupted.
     """
-    previous, pending = _load_proofs(scope)
-    if previous is None or previous["state"] != "done":
-        write_proof(scope.platform.home.erasures, pending)
-        notify_projects(scope, pending["erasure"])
+    previous_proof, pending_proof = _load_proofs(scope)
+    if previous_proof is None or previous_proof["state"] != "done":
+        write_proof(scope.platform.home.erasures, pending_proof)
+        notify_projects(scope, pending_proof["erasure"])
 
 
 def finish(scope: Scope, proof: ErasureResult) -> None:
@@ -131,14 +131,14 @@ def clean(
     ``restart_replicas`` must restart them to clear the entity from memory. After a failure, call
     this function again to resume.
     """
-    previous, pending = _load_proofs(scope)
-    entry = PLATFORM, pending["erasure"], "erase", scope.subject.entity.name
-    with audit_attempt(scope.platform, *entry, is_sensitive=True) as attempt:
-        header: ErasureHeader = pending
+    previous_proof, pending_proof = _load_proofs(scope)
+    audit_fields = PLATFORM, pending_proof["erasure"], "erase", scope.subject.entity.name
+    with audit_attempt(scope.platform, *audit_fields, is_sensitive=True) as attempt:
+        header: ErasureHeader = pending_proof
         proof: ErasureProof = {**header, **_erase_and_verify(scope, on_progress, restart_replicas)}
         nothing_to_do = not proof["rows"] and proof["complete"]
-        if previous is not None and previous["state"] == "done" and nothing_to_do:
-            return {**previous, "nothingToDo": True}
+        if previous_proof is not None and previous_proof["state"] == "done" and nothing_to_do:
+            return {**previous_proof, "nothingToDo": True}
         write_proof(scope.platform.home.erasures, proof)
         if not proof["complete"]:
             attempt.outcome, attempt.reason = FAILED, "data remains; see the proof"
@@ -156,7 +156,7 @@ def _erase_and_verify(
             result for result in _run_cleaning_pass(scope, on_progress)[0] if result.rows
         ]
     second_pass, survey = _run_cleaning_pass(scope, on_progress)
-    undecided = survey.undecided
+    undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
     search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
@@ -164,10 +164,10 @@ def _erase_and_verify(
         *(
             f"{address} has {rows.num_rows:,} matching rows but is read-only: delete them at the "
             "source, then erase again"
-            for address, rows in external_rows(scope, undecided)
+            for address, rows in external_rows(scope, undecided_locations)
         ),
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
-        *map(_undecided_message, sorted(undecided)),
+        *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
         *places.joined_value_warnings(initial_survey),
         *packages_with_key(scope),
@@ -190,7 +190,7 @@ def _erase_and_verify(
         },
         "searched": search_summary,
         "left": leftovers,
-        "undecided": sorted(undecided),
+        "undecided": sorted(undecided_locations),
         "related": scope.related(),
         "outside": list(_OUT_OF_SCOPE),
         "remains": [*places.describe_retained_data(scope), *erased_copies],
@@ -259,23 +259,26 @@ def _search_home(
     scope: Scope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """Searches the home for the key. Returns a summary and messages for any new matches."""
-    needles = KeyPatterns.of(scope.subject.values, scope.subject.key)
-    if not needles:
+    patterns = KeyPatterns.of(scope.subject.values, scope.subject.key)
+    if not patterns:
         reason = (
             f"the key must include a string of at least {MIN_PATTERN_BYTES} bytes "
             "to avoid false matches"
         )
         return {"done": False, "why": reason}, []
-    root, excluded = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
-    result = search(root, needles, partial(on_progress, "search"), excluded)
-    if (result.found or result.unsure) and (longer := longer_keys(scope)):
+    root, excluded_paths = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
+    result = search(root, patterns, partial(on_progress, "search"), excluded_paths)
+    if (result.found or result.unsure) and (containing_keys := longer_keys(scope)):
         result = search(
-            root, replace(needles, longer=longer), partial(on_progress, "search"), excluded
+            root,
+            replace(patterns, longer=containing_keys),
+            partial(on_progress, "search"),
+            excluded_paths,
         )
-    uploads = scope.platform.home.work.relative_to(root)
+    uploads_dir = scope.platform.home.work.relative_to(root)
     leftovers = [
         f"{name}: still contains the "
-        f"key{_UPLOAD_HINT if Path(name).is_relative_to(uploads) else ''}"
+        f"key{_UPLOAD_HINT if Path(name).is_relative_to(uploads_dir) else ''}"
         for name in result.found
     ]
     leftovers += [
@@ -297,15 +300,15 @@ def _load_proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and a new or resumed in-progress proof."""
     folder = scope.platform.home.erasures
     hashed_key = key_hash(folder, scope.subject)
-    previous = latest_proof(folder, hashed_key)
-    is_unfinished = previous is not None and previous["state"] != "done"
-    pending = (
-        previous.copy()
-        if previous is not None and is_unfinished
+    previous_proof = latest_proof(folder, hashed_key)
+    is_unfinished = previous_proof is not None and previous_proof["state"] != "done"
+    pending_proof = (
+        previous_proof.copy()
+        if previous_proof is not None and is_unfinished
         else _new_proof(scope.platform.clock, scope.subject, hashed_key)
     )
-    pending["projects"] = [project for project in scope.projects if project]
-    return previous, pending
+    pending_proof["projects"] = [project for project in scope.projects if project]
+    return previous_proof, pending_proof
 
 
 def _new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedErasure:

@@ -20,13 +20,13 @@ from tondo.features.definitions.subject import is_among, is_compound
 from tondo.features.offline.training_set import schema_of
 
 
-def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Iterator[pa.Table]:
-    """Yields the entity's rows from each origin, cast to the schema of the Parquet file ``copy``.
+def keyless_rows(survey: Survey, origins: Iterable[Origin], path: Path) -> Iterator[pa.Table]:
+    """Yields the entity's rows from each origin, cast to the schema of the Parquet file ``path``.
 
     Rows identical to another entity's rows are skipped, because a copy could belong to either.
     """
     for origin in (origin for origin in origins if origin.table in survey.changed):
-        lake, schema = survey.platform.lake(), schema_of(copy)
+        lake, schema = survey.platform.lake(), schema_of(path)
         if origin.table not in lake.tables():  # an external table
             continue
         source_schema = lake.describe(origin.table).schema

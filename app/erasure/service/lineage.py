@@ -72,14 +72,14 @@ class Lineage:
             self._table_uses[view.item.source.table].append(inventory.view_use(view))
         self.tables = sorted({*self.sources, *inventory.batches})
         """The names of all source tables and batch prediction tables."""
-        services = map(inventory.service_uses, inventory.services)
-        readers = [*self._table_uses.values(), *services]
-        self._uses = [*chain(*readers, *map(inventory.model_uses, inventory.models))]
+        service_uses = map(inventory.service_uses, inventory.services)
+        uses_by_reader = [*self._table_uses.values(), *service_uses]
+        self._uses = [*chain(*uses_by_reader, *map(inventory.model_uses, inventory.models))]
         self._same = {EntityId(entity.name, self.project): entity.keys}
         self.linked = set[EntityId]()
         """Other entities that share a lookup column with this entity."""
-        self._find_linked_entities(readers)
-        self._parts = self._find_parts(readers)
+        self._find_linked_entities(uses_by_reader)
+        self._parts = self._find_parts(uses_by_reader)
         self._tables: dict[str, KeyVerdict] = {}
         self._names: dict[str, dict[Columns, bool]] = {}
         self._classify_tables()
@@ -92,11 +92,11 @@ class Lineage:
     def has_column(self, table: str, candidates: Iterable[Columns]) -> bool:
         """Checks whether a table contains any candidate key. True if its schema is undeclared."""
         schemas = [each.item.schema for each in self.sources.get(table, ())]
-        declared = [set(schema) for schema in schemas if schema is not None]
+        declared_columns = [set(schema) for schema in schemas if schema is not None]
         if batch := self.inventory.batches.get(table):
-            declared.append(set(batch.types))
+            declared_columns.append(set(batch.types))
         return any(
-            not declared or any(names.issuperset(columns) for names in declared)
+            not declared_columns or any(names.issuperset(columns) for names in declared_columns)
             for columns in candidates
         )
 
@@ -152,31 +152,32 @@ class Lineage:
         location: str,
         uses: Sequence[ViewUse],
         projects: frozenset[str],
-        copied: KeyOwnership | None = None,
+        copied_keys: KeyOwnership | None = None,
     ) -> KeyVerdict:
         """Classifies the key columns in a plan's output, treating all ``uses`` as current."""
-        current = [replace(use, is_current=True) for use in uses]
-        return self.decide(location, current, projects, copied=copied)
+        current_uses = [replace(use, is_current=True) for use in uses]
+        return self.decide(location, current_uses, projects, copied=copied_keys)
 
     def _classify_columns(
         self,
         uses: Sequence[ViewUse],
         projects: frozenset[str],
         types: Mapping[str, DType],
-        copied: KeyOwnership,
+        copied_keys: KeyOwnership,
     ) -> KeyOwnership:
         projects = self._default_projects(projects)
         names = (self._names.get(project, {}) for project in projects or self._names)
         lookup_columns = list(chain(*map(self._columns_of, uses)))
         candidates = dict.fromkeys(chain(lookup_columns, *names))
         ownership = {
-            each: self._holds_entity_keys(each, uses, projects, types) for each in candidates
+            candidate: self._holds_entity_keys(candidate, uses, projects, types)
+            for candidate in candidates
         }
-        for columns, is_key in copied.items():
+        for columns, is_key in copied_keys.items():
             is_settled = columns in lookup_columns if is_key is False else ownership.get(columns)
             if is_key or not is_settled:
                 ownership[columns] = is_key
-        for columns in (each for each in ownership if ownership[each]):
+        for columns in (candidate for candidate in ownership if ownership[candidate]):
             if any(self._may_be_shared(types.get(name, "")) for name in columns):
                 ownership[columns] = None
         return ownership
@@ -190,13 +191,20 @@ class Lineage:
     ) -> KeyVerdict:
         choice = self._choices.get(location)
         ownership = {
-            each: choice if is_key is None else is_key for each, is_key in ownership.items()
+            key_columns: choice if is_key is None else is_key
+            for key_columns, is_key in ownership.items()
         }
         return KeyVerdict(
             self._default_projects(projects),
-            erased=tuple(sorted(each for each, is_key in ownership.items() if is_key)),
-            undecided=tuple(sorted(each for each, is_key in ownership.items() if is_key is None)),
-            foreign=tuple(sorted(each for each, is_key in ownership.items() if is_key is False)),
+            erased=tuple(
+                sorted(key_columns for key_columns, is_key in ownership.items() if is_key)
+            ),
+            undecided=tuple(
+                sorted(key_columns for key_columns, is_key in ownership.items() if is_key is None)
+            ),
+            foreign=tuple(
+                sorted(key_columns for key_columns, is_key in ownership.items() if is_key is False)
+            ),
         )
 
     def _may_be_shared(self, dtype: DType) -> bool:
@@ -206,7 +214,7 @@ class Lineage:
         """
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
-    def _find_linked_entities(self, readers: Sequence[Sequence[ViewUse]]) -> None:
+    def _find_linked_entities(self, uses_by_reader: Sequence[Sequence[ViewUse]]) -> None:
         """Finds the entities that share a lookup column with this entity, and detects aliases.
 
         Such an entity is an alias if it is in the same project and either was deleted (implying a
@@ -215,7 +223,7 @@ class Lineage:
         count = 0
         while count != len(self._same):
             count = len(self._same)
-            for uses in readers:
+            for uses in uses_by_reader:
                 all_keys = {self._declared_keys(use) for use in uses}
                 current_keys = {self._declared_keys(use) for use in uses if use.is_current}
                 for use in (use for use in uses if use.entity not in self._same):
@@ -226,16 +234,18 @@ class Lineage:
                     ):
                         continue
                     keys = use.view.entity.keys
-                    is_same = is_deleted or set(keys) != set(self._entity.keys)
-                    if is_same and use.entity.project == self.project:
+                    is_same_entity = is_deleted or set(keys) != set(self._entity.keys)
+                    if is_same_entity and use.entity.project == self.project:
                         self._same[use.entity] = keys
                     else:
                         self.linked.add(use.entity)
 
-    def _find_parts(self, readers: Sequence[Sequence[ViewUse]]) -> dict[Columns, set[EntityId]]:
+    def _find_parts(
+        self, uses_by_reader: Sequence[Sequence[ViewUse]]
+    ) -> dict[Columns, set[EntityId]]:
         """Maps the components of a composite key to the entities they identify."""
         parts: dict[Columns, set[EntityId]] = {}
-        for uses in readers:
+        for uses in uses_by_reader:
             for columns in filter(None, map(self._declared_keys, uses)):
                 for use in (use for use in uses if set(use.columns) < set(columns)):
                     parts.setdefault(use.columns, set()).add(use.entity)
@@ -250,41 +260,53 @@ class Lineage:
                     project_keys = names.setdefault(use.project, {})
                     is_certain = use.is_current or use.project == self.project
                     project_keys[columns] = project_keys.get(columns, False) or is_certain
-            before, self._names = (self._names, self._tables), names
+            previous_state, self._names = (self._names, self._tables), names
             self._tables = {table: self._decide_table(table) for table in self.tables}
-            if before == (self._names, self._tables):
+            if previous_state == (self._names, self._tables):
                 return
 
     def _decide_table(self, table: str) -> KeyVerdict:
         sources = self.sources.get(table, [])
-        types = {name: kind for each in sources for name, kind in (each.item.schema or {}).items()}
+        types = {
+            name: dtype for each in sources for name, dtype in (each.item.schema or {}).items()
+        }
         projects = frozenset(each.project for each in sources)
         batch = self.inventory.batches.get(table)
         if batch is None:
             return self.decide(table, self._table_uses[table], projects, types)
         ownership = self._classify_batch(batch)
         if sources:  # the table may have other rows too
-            possible = [each for each, is_key in ownership.items() if is_key is not False]
-            from_sources = self._classify_columns(self._table_uses[table], projects, types, {})
-            ownership = from_sources | {
-                each: None for each in possible if not from_sources.get(each)
+            possible_keys = [each for each, is_key in ownership.items() if is_key is not False]
+            source_ownership = self._classify_columns(self._table_uses[table], projects, types, {})
+            ownership = source_ownership | {
+                each: None for each in possible_keys if not source_ownership.get(each)
             }
         return self._build_verdict(table, projects | self._projects_of(batch), ownership)
 
     def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
         """Classifies a batch table's key columns, as undecided if its input tables disagree."""
-        by_origin = []
+        origin_ownerships = []
         for origin in batch.origins:
             uses = self.inventory.model_uses(origin.family)
             projects = self._projects_of(batch) if origin.family else frozenset[str]()
-            copied = self.copied([replace(origin, columns={name: name for name in batch.types})])
-            by_origin.append(self._classify_columns(uses, projects, batch.types, copied))
-        present = (each for each in chain(*by_origin) if batch.types.keys() >= set(each))
+            copied_keys = self.copied(
+                [replace(origin, columns={name: name for name in batch.types})]
+            )
+            origin_ownerships.append(
+                self._classify_columns(uses, projects, batch.types, copied_keys)
+            )
+        available_keys = (
+            key_columns
+            for key_columns in chain(*origin_ownerships)
+            if batch.types.keys() >= set(key_columns)
+        )
         column_votes = {
-            each: {ownership.get(each, False) for ownership in by_origin} for each in present
+            key_columns: {ownership.get(key_columns, False) for ownership in origin_ownerships}
+            for key_columns in available_keys
         }
         return {
-            each: votes.pop() if len(votes) == 1 else None for each, votes in column_votes.items()
+            key_columns: votes.pop() if len(votes) == 1 else None
+            for key_columns, votes in column_votes.items()
         }
 
     def _projects_of(self, batch: BatchTable) -> frozenset[str]:
@@ -301,8 +323,8 @@ class Lineage:
 
     def _columns_of(self, use: ViewUse) -> list[Columns]:
         """Returns the columns that supply the entity's key, possibly within a composite key."""
-        if (declared := self._declared_keys(use)) is not None:
-            return [declared]
+        if (declared_keys := self._declared_keys(use)) is not None:
+            return [declared_keys]
         return [_map_keys(keys, use) for keys in self._view_verdict(use.view).erased]
 
     def _holds_entity_keys(
@@ -326,8 +348,8 @@ class Lineage:
             )
         if not projects or not all(self._names.get(p, {}).get(columns) for p in projects):
             return None
-        parts = (use for use in uses if set(use.columns) < set(columns))
-        if any(use.entity in self._parts.get(use.columns, ()) for use in parts):
+        component_uses = (use for use in uses if set(use.columns) < set(columns))
+        if any(use.entity in self._parts.get(use.columns, ()) for use in component_uses):
             return True
         other_types = {entity.types for entity in self._entities_keyed_by(columns, projects)}
         column_types = tuple(types.get(name) for name in columns)
@@ -343,8 +365,10 @@ class Lineage:
         """Checks whether ``use`` looks up a different entity by these columns."""
         if use.entity in self._same:
             return False
-        foreign = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
-        return self._claims_columns(use.entity, use.columns, columns) or columns in foreign
+        other_entity_keys = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
+        return (
+            self._claims_columns(use.entity, use.columns, columns) or columns in other_entity_keys
+        )
 
     def _claims_columns(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
         """Checks whether ``columns`` belong to another entity with the given ``keys``.
@@ -367,12 +391,12 @@ class Lineage:
         """Yields the other entities in ``projects`` that use ``columns`` as their key."""
         for version in chain(*self.inventory.entities.values()):
             entity = EntityId(version.item.name, version.project)
-            is_other = version.project in projects and entity not in self._same
-            if is_other and self._claims_columns(entity, version.item.keys, columns):
+            is_other_entity = version.project in projects and entity not in self._same
+            if is_other_entity and self._claims_columns(entity, version.item.keys, columns):
                 yield version.item
         for use in self._uses:
-            is_other = use.project in projects and use.entity not in self._same
-            if is_other and self._claims_columns(use.entity, use.columns, columns):
+            is_other_entity = use.project in projects and use.entity not in self._same
+            if is_other_entity and self._claims_columns(use.entity, use.columns, columns):
                 yield use.view.entity
 
     def _view_verdict(self, view: FeatureView) -> KeyVerdict:
@@ -392,8 +416,10 @@ def _map_keys(keys: Columns, use: ViewUse) -> Columns:
 
 def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
     """Yields the column names under which a source table's ``columns`` were copied."""
-    copied = origin.columns.items()
-    return product(*([name for name, source in copied if source == each] for each in columns))
+    column_pairs = origin.columns.items()
+    return product(
+        *([name for name, source in column_pairs if source == column] for column in columns)
+    )
 
 
 def _any_current(uses: Iterable[ViewUse]) -> bool:

@@ -11,12 +11,12 @@ from tondo.app.erasure.service.scope import Scope
 from tondo.app.installation.current_user import whoami
 
 
-def notify_projects(scope: Scope, erasure: str) -> None:
+def notify_projects(scope: Scope, erasure_id: str) -> None:
     """Sends each affected project one notification per erasure ID. The key is never included."""
     if not scope.crosses_projects:
         return
     platform, actor = scope.platform, whoami()
-    description = f"erasure {erasure} of one {scope.subject.entity.name}"
+    description = f"erasure {erasure_id} of one {scope.subject.entity.name}"
     for project in sorted(scope.inventory.current_projects.intersection(scope.projects)):
         with platform.catalog() as catalog:
             events = catalog.events("Project", project)
@@ -29,7 +29,7 @@ def notify_projects(scope: Scope, erasure: str) -> None:
             "erasure",
             f"{actor} started {description}; data in this project is affected",
             f"Run: tondo describe Project/{project}",
-            version=zlib.crc32(erasure.encode()),  # alerts are deduplicated by version
+            version=zlib.crc32(erasure_id.encode()),  # alerts are deduplicated by version
         )
         has_receiver = platform.settings.alerts.has_receiver
         AlertStore(platform.home.alerts).tell(alert, platform.clock.now(), deliver=has_receiver)

@@ -16,16 +16,16 @@ from tondo.training.package import Package
 def packages_with_key(scope: Scope) -> Iterator[str]:
     """Yields a message for each model version whose sample rows or categories contain the key."""
     platform = scope.platform
-    with platform.gallery() as gallery:
-        for family in gallery.families():
+    with platform.gallery() as registry:
+        for family in registry.families():
             if not feature_values.input_key_features(
                 scope.lineage, family, scope.model(family).erased
             ):
                 continue
-            for version in gallery.list(family):
+            for version in registry.list(family):
                 try:
                     name = (family, version.version)
-                    package = load_version_package(platform.artifacts(), gallery, name)
+                    package = load_version_package(platform.artifacts(), registry, name)
                     if package is not None and _has_key(scope, family, package):
                         yield (
                             f"model package {version.name} contains the key as a feature value: "

@@ -98,11 +98,15 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
     for name in lake.tables():
         if name.startswith(LOG_PREFIX):
             if scope.searches_log(name):
-                values = scope.subject.within(()).with_feature_columns(scope.log_key_values(name))
-                features = [key[0] for key in values.keys_by_columns(lake.describe(name).schema)]
-                matches = _prediction_matcher(survey, name, values)
+                feature_subject = scope.subject.within(()).with_feature_columns(
+                    scope.log_key_values(name)
+                )
+                features = [
+                    key[0] for key in feature_subject.keys_by_columns(lake.describe(name).schema)
+                ]
+                matcher = _prediction_matcher(survey, name, feature_subject)
                 yield _erase_from_table(
-                    lake, name, [*_PREDICTION_COLUMNS, *features], matches, scope.log(name)
+                    lake, name, [*_PREDICTION_COLUMNS, *features], matcher, scope.log(name)
                 )
             continue
         schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
@@ -113,11 +117,13 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
             columns += RAW
         if columns or events:
             columns += [PARTITION, OFFSET] if events else []
-            erased = _erase_from_table(lake, name, columns, _row_matcher(subject, events), verdict)
-            if erased.rows:  # previously served features are no longer reproducible
+            erase_result = _erase_from_table(
+                lake, name, columns, _row_matcher(subject, events), verdict
+            )
+            if erase_result.rows:  # previously served features are no longer reproducible
                 summary = {REPLACED_AT_KEY: str(survey.platform.clock.now())}
                 lake.append(name, schema.empty_table(), summary=summary)
-            yield erased
+            yield erase_result
 
 
 def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
@@ -165,14 +171,14 @@ def clear_shared_cache(survey: Survey) -> Iterator[LocationResult]:
 def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
     """Removes the entity's state and event IDs from stream checkpoints and snapshots."""
     folder = checkpoint_folder(survey.platform)
-    ids = frozenset().union(*(events.ids for events in survey.events))
+    event_ids = frozenset().union(*(events.ids for events in survey.events))
 
-    def keys(space: str) -> frozenset[bytes]:
-        return survey.keys(space.partition("/")[0])
+    def get_keys(key_space: str) -> frozenset[bytes]:
+        return survey.keys(key_space.partition("/")[0])
 
-    def joined_ids(space: str) -> frozenset[bytes]:
+    def get_joined_ids(key_space: str) -> frozenset[bytes]:
         """Returns the event IDs for a key space's streams. IDs are unique only per stream."""
-        views = survey.scope.inventory.view_versions(space.partition("/")[0])
+        views = survey.scope.inventory.view_versions(key_space.partition("/")[0])
         streams = {view.item.source.stream for view in views}
         events = (each for each in survey.events if not views or each.source.stream in streams)
         return frozenset().union(*(each.ids for each in events))
@@ -184,7 +190,7 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
             snapshots = survey.platform.snapshots(stream, partition)
             path = folder / stream / str(partition)
             cells, copies = erase_from_checkpoint(
-                events, partition, path, snapshots, keys, ids, cache(joined_ids)
+                events, partition, path, snapshots, get_keys, event_ids, cache(get_joined_ids)
             )
             description = "rewritten without the entity's state and event IDs"
             yield LocationResult("checkpoint", name, description, 1, cells, projects=owners)
@@ -235,12 +241,12 @@ def joined_value_warnings(survey: Survey) -> Iterator[str]:
     scope = survey.scope
     for view_id in online_views(survey.platform):
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
-            joined = (
+            columns = (
                 feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
             )
-            if joined and _has_changed(view.source, survey):
+            if columns and _has_changed(view.source, survey):
                 yield (
-                    f"online view {view.name} may contain the key in column {min(joined)}: "
+                    f"online view {view.name} may contain the key in column {min(columns)}: "
                     "materialize the view twice to replace both stored versions, then erase again"
                 )
 
@@ -261,15 +267,15 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
         subject = scope.subject.within(verdict.erased).with_feature_columns(values)
         subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE_FILE))
         if subject.columns or is_stale:
-            erased = erase_from_training_set(path, subject, is_stale)
+            erase_result = erase_from_training_set(path, subject, is_stale)
             description = "marked as erased" if is_stale else _NOTHING_REMOVED
-            description = "rewritten, marked as erased" if erased.files else description
-            yield _to_result("training set", path.name, description, erased, verdict)
+            description = "rewritten, marked as erased" if erase_result.files else description
+            yield _to_result("training set", path.name, description, erase_result, verdict)
 
 
 def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from training run files, yielding one result per project."""
-    by_project = defaultdict[frozenset[str], list[EraseResult]](list)
+    results_by_project = defaultdict[frozenset[str], list[EraseResult]](list)
     for folder, verdict in survey.scope.runs():
         _record_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
@@ -279,10 +285,10 @@ def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
             file_subject = subject.with_known_rows(
                 keyless_rows(survey, origins, path) if path.name == SERVED else ()
             )
-            by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
-    for projects, files in by_project.items():
+            results_by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
+    for projects, file_results in results_by_project.items():
         total = EraseResult(
-            *(sum(getattr(file, n) for file in files) for n in EraseResult.__slots__)
+            *(sum(getattr(file, n) for file in file_results) for n in EraseResult.__slots__)
         )
         description = "rewritten without the matching rows" if total.files else _NOTHING_REMOVED
         yield _to_result("training runs", "data", description, total, KeyVerdict(projects))
@@ -319,19 +325,23 @@ def _erase_cells(
         verdict, keys = survey.scope.view(view), survey.keys(view)
         referencing_keys = survey.referencing_keys(view)
         if referencing_keys or (verdict.erased and keys):
-            removed = store.erase(view, keys)
-            description = "cells removed from every version" if removed else _NOTHING_REMOVED
+            removed_count = store.erase(view, keys)
+            description = "cells removed from every version" if removed_count else _NOTHING_REMOVED
             description = _OTHER_CELLS_REMOVED if referencing_keys else description
-            yield LocationResult(kind, view, description, 1, removed, projects=_owners(verdict))
+            yield LocationResult(
+                kind, view, description, 1, removed_count, projects=_owners(verdict)
+            )
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
-            if any(each.tail is not None or any(each.heads) for each in cells):
+            if any(cell.tail is not None or any(cell.heads) for cell in cells):
                 survey.undecided.add(view)
 
 
 def _has_changed(source: Source, survey: Survey) -> bool:
-    joined = (join.view.source for join in source.joined_views)
-    return source.table in survey.changed or any(_has_changed(each, survey) for each in joined)
+    joined_sources = (join.view.source for join in source.joined_views)
+    return source.table in survey.changed or any(
+        _has_changed(each, survey) for each in joined_sources
+    )
 
 
 def _record_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
@@ -341,22 +351,28 @@ def _record_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None
 
 
 def _erase_from_table(
-    lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: KeyVerdict
+    lake: Lake, name: str, columns: Sequence[str], matcher: Matcher, verdict: KeyVerdict
 ) -> LocationResult:
-    erased = lake.erase(name, columns, matches)
+    erase_result = lake.erase(name, columns, matcher)
     description = (
         "rewritten in every snapshot, old files removed"
-        if erased.rows or erased.files
+        if erase_result.rows or erase_result.files
         else _NOTHING_REMOVED
     )
-    return _to_result("lake table", name, description, erased, verdict)
+    return _to_result("lake table", name, description, erase_result, verdict)
 
 
 def _to_result(
-    kind: str, name: str, description: str, erased: EraseResult, verdict: KeyVerdict
+    kind: str, name: str, description: str, erase_result: EraseResult, verdict: KeyVerdict
 ) -> LocationResult:
     return LocationResult(
-        kind, name, description, erased.looked, erased.rows, erased.bytes, _owners(verdict)
+        kind,
+        name,
+        description,
+        erase_result.looked,
+        erase_result.rows,
+        erase_result.bytes,
+        _owners(verdict),
     )
 
 
@@ -367,18 +383,18 @@ def _owners(verdict: KeyVerdict) -> tuple[str, ...]:
 def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     """Returns a matcher that selects the entity's rows by key or by event log offset."""
 
-    def matches(rows: pa.Table) -> Any:
-        matching = subject.rows_of(rows)
+    def match_rows(rows: pa.Table) -> Any:
+        mask = subject.rows_of(rows)
         if VALUE in rows.column_names:
-            matching = pc.or_(matching, match_dead_letters(subject, rows))
-        for stream in events:
-            for partition, offsets in stream.offsets.items():
+            mask = pc.or_(mask, match_dead_letters(subject, rows))
+        for stream_events in events:
+            for partition, offsets in stream_events.offsets.items():
                 in_partition = pc.equal(rows.column(PARTITION), partition)
                 at_offset = pc.is_in(rows.column(OFFSET), pa.array(sorted(offsets), pa.int64()))
-                matching = pc.or_(matching, pc.fill_null(pc.and_(in_partition, at_offset), False))
-        return matching
+                mask = pc.or_(mask, pc.fill_null(pc.and_(in_partition, at_offset), False))
+        return mask
 
-    return matches
+    return match_rows
 
 
 def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) -> Matcher:
@@ -395,7 +411,7 @@ def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) ->
             survey.undecided.add(table)
         return False
 
-    def matches(rows: pa.Table) -> Any:
+    def match_rows(rows: pa.Table) -> Any:
         columns = [rows.column("entities"), rows.column("request")]
         candidates = pc.or_(
             *(pc.fill_null(pc.match_substring(column, needle), False) for column in columns)
@@ -406,7 +422,7 @@ def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) ->
         )
         return pc.or_(mask, feature_subject.rows_of(rows))
 
-    return matches
+    return match_rows
 
 
 def erase_from_checkpoint(
@@ -414,30 +430,32 @@ def erase_from_checkpoint(
     partition: int,
     path: Path,
     snapshots: Snapshots,
-    keys: KeyLookup,
+    get_keys: KeyLookup,
     ids: frozenset[bytes],
-    joined_ids: KeyLookup | None = None,
+    get_joined_ids: KeyLookup | None = None,
 ) -> tuple[int, int]:
     """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
 
     ``ids`` are the subject's event IDs in all streams, since joins store other streams' IDs too.
-    ``joined_ids`` narrows them to the stream that a key space belongs to.
+    ``get_joined_ids`` narrows them to the stream that a key space belongs to.
     """
     offsets, first_offset = (
         events.offsets.get(partition, frozenset()),
         events.first.get(partition, 0),
     )
 
-    def should_erase(space: str, key: bytes, value: bytes) -> bool:
-        if space == IDS:
+    def should_erase(key_space: str, key: bytes, value: bytes) -> bool:
+        if key_space == IDS:
             return key in events.ids and int.from_bytes(value, "big") in offsets
-        if space == QUARANTINE:
+        if key_space == QUARANTINE:
             # Expired events may belong to the subject and are never read again, so erase them too.
             offset = int.from_bytes(key, "big")
             return offset in offsets or offset < first_offset
-        if is_id_space(space):
-            return key in (ids if joined_ids is None else joined_ids(space))
-        return key in keys(space)
+        if is_id_space(key_space):
+            return key in (ids if get_joined_ids is None else get_joined_ids(key_space))
+        return key in get_keys(key_space)
 
-    traces = [*keys(""), *ids]
-    return erase_cells(path, should_erase, traces), snapshots.erase(should_erase, traces)
+    search_patterns = [*get_keys(""), *ids]
+    return erase_cells(path, should_erase, search_patterns), snapshots.erase(
+        should_erase, search_patterns
+    )

@@ -22,8 +22,8 @@ def key_hash(folder: Path, subject: Subject) -> str:
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
         write_private(path, secrets.token_hex(_SALT_BYTES))
-    salt, text = bytes.fromhex(path.read_text()), subject.entity.name.encode() + subject.key
-    return f"scrypt:{hashlib.scrypt(text, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
+    salt, payload = bytes.fromhex(path.read_text()), subject.entity.name.encode() + subject.key
+    return f"scrypt:{hashlib.scrypt(payload, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
 
 def read_proofs(folder: Path) -> Iterator[ErasureRecord]:
@@ -33,8 +33,8 @@ def read_proofs(folder: Path) -> Iterator[ErasureRecord]:
 
 def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
     """Returns the latest proof for a hashed key, finished or not."""
-    matching = [proof for proof in read_proofs(folder) if proof["key"] == hashed_key]
-    return matching[-1] if matching else None
+    matching_proofs = [proof for proof in read_proofs(folder) if proof["key"] == hashed_key]
+    return matching_proofs[-1] if matching_proofs else None
 
 
 def write_proof(folder: Path, proof: ErasureRecord) -> Path:

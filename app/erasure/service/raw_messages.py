@@ -25,18 +25,23 @@ def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
     return MESSAGE in row and _contains_key(subject, {**row, **raw_bytes(row[MESSAGE])})
 
 
-def match_dead_letters(subject: Subject, letters: pa.Table) -> pa.Array:
+def match_dead_letters(subject: Subject, dead_letters: pa.Table) -> pa.Array:
     """Returns a mask of the dead letters whose raw message contains the subject's key."""
-    return pa.array([_contains_key(subject, row) for row in letters.to_pylist()], pa.bool_())
+    return pa.array([_contains_key(subject, row) for row in dead_letters.to_pylist()], pa.bool_())
 
 
-def _contains_key(subject: Subject, letter: Mapping[str, Any]) -> bool:
+def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
     # A numeric key could match any amount, so search only dead letters whose key is unknown.
     is_numeric = all(str(part).lstrip("-").isdecimal() for part in subject.values)
-    has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
+    has_key = all(dead_letter.get(name) is not None for names in subject.columns for name in names)
     if not subject.columns or (is_numeric and has_key):
         return False
-    parts = [form for name in RAW if letter.get(name) for form in _unescape_layers(letter[name])]
+    parts = [
+        form
+        for name in RAW
+        if dead_letter.get(name)
+        for form in _unescape_layers(dead_letter[name])
+    ]
     return all(any(_contains(data, value) for data in parts) for value in subject.values)
 
 
@@ -56,13 +61,13 @@ def _utf8(text: str) -> bytes:
 
 def _contains(data: bytes, value: Any) -> bool:
     text = str(value)
-    forms = [text.encode(), text.encode().decode("latin-1").encode()]  # second form: headers
+    encodings = [text.encode(), text.encode().decode("latin-1").encode()]  # second form: headers
     if max(text, default="") <= "\xff":
-        forms.append(text.encode("latin-1"))
+        encodings.append(text.encode("latin-1"))
     with suppress(ValueError):
         if UUID(text).bytes in data or b64encode(UUID(text).bytes) in data:
             return True
-    if KeyMatcher(forms).match(data) is Match.KEY:
+    if KeyMatcher(encodings).match(data) is Match.KEY:
         return True
     if not _is_binary(data):
         return False
@@ -71,8 +76,8 @@ def _contains(data: bytes, value: Any) -> bool:
             _encode_varint(value << 1 ^ value >> 63) in data
             or _encode_varint(value % 2**64) in data
         )
-    encoded = text.encode()
-    return any(_encode_varint(factor * len(encoded)) + encoded in data for factor in (1, 2))
+    utf8_bytes = text.encode()
+    return any(_encode_varint(factor * len(utf8_bytes)) + utf8_bytes in data for factor in (1, 2))
 
 
 def _is_binary(data: bytes) -> bool:

@@ -56,8 +56,10 @@ class Scope:
     @cached_property
     def projects(self) -> list[str]:
         """The affected projects, sorted; "" stands for resources without a project."""
-        batches = map(self.lineage.table, filter(self.lineage.has_entity, self.inventory.batches))
-        verdicts = (*batches, *(verdict for _, _, verdict in self._affected_folders))
+        batch_verdicts = map(
+            self.lineage.table, filter(self.lineage.has_entity, self.inventory.batches)
+        )
+        verdicts = (*batch_verdicts, *(verdict for _, _, verdict in self._affected_folders))
         return sorted(self.users.union(*(verdict.projects for verdict in verdicts)))
 
     @cached_property
@@ -73,28 +75,32 @@ class Scope:
     @cached_property
     def _affected_folders(self) -> list[tuple[Path, CopiedData, KeyVerdict]]:
         """The training sets and runs that may contain the entity's keys or rows."""
-        sets = [
-            (path, self.copies.trace_training_set(path), each)
-            for path, _, each in self.training_sets()
+        training_sets = [
+            (path, self.copies.trace_training_set(path), verdict)
+            for path, _, verdict in self.training_sets()
         ]
-        runs = [(path, self.copies.trace_run(path), each) for path, each in self.runs()]
-        return [(path, copy, v) for path, copy, v in (*sets, *runs) if v.erased or copy.origins]
+        runs = [(path, self.copies.trace_run(path), verdict) for path, verdict in self.runs()]
+        return [
+            (path, copied_data, v)
+            for path, copied_data, v in (*training_sets, *runs)
+            if v.erased or copied_data.origins
+        ]
 
     @cached_property
     def _copied_by_family(self) -> dict[str, KeyOwnership]:
         """The key columns of each model family trained on the entity's rows."""
-        copied = defaultdict[str, KeyOwnership](dict)
-        for _, copy, verdict in self._affected_folders:
-            erased = [columns for columns in verdict.erased if columns in copy.answers]
-            for family in copy.families if erased or copy.origins else ():
-                copied[family] |= dict.fromkeys(erased, True)
-        return dict(copied)
+        keys_by_family = defaultdict[str, KeyOwnership](dict)
+        for _, copied_data, verdict in self._affected_folders:
+            erased_keys = [columns for columns in verdict.erased if columns in copied_data.answers]
+            for family in copied_data.families if erased_keys or copied_data.origins else ():
+                keys_by_family[family] |= dict.fromkeys(erased_keys, True)
+        return dict(keys_by_family)
 
     def related(self) -> list[str]:
         """Returns the other entities that share a key column with this entity."""
         names = {entity.name for entity in self.lineage.linked}
-        for family, copied in self._copied_by_family.items():
-            uses = (use for use in self.inventory.model_uses(family) if use.columns in copied)
+        for family, copied_keys in self._copied_by_family.items():
+            uses = (use for use in self.inventory.model_uses(family) if use.columns in copied_keys)
             names.update(use.entity.name for use in uses if not self.lineage.keys_in(use.view))
         return sorted(names - {self.subject.entity.name})
 
@@ -123,7 +129,7 @@ class Scope:
 
     def data(self) -> ErasurePlan:
         """Builds the erasure plan from the definitions, without reading any rows."""
-        lineage, sets = self.lineage, self.platform.home.training_sets
+        lineage, training_sets_dir = self.lineage, self.platform.home.training_sets
         tables = {name: lineage.table(name) for name in lineage.tables}
         return {
             "entity": self.subject.entity.name,
@@ -133,7 +139,9 @@ class Scope:
             "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
             "predictionLogs": self._searched_logs(),
             "trainingSets": [
-                path.name for path, _, _ in self._affected_folders if path.parent == sets
+                path.name
+                for path, _, _ in self._affected_folders
+                if path.parent == training_sets_dir
             ],
             "materializeAgain": self.views_with_key_values(),
         }
@@ -164,12 +172,21 @@ class Scope:
 
         If an event log is no longer in use, the last source that used it is included.
         """
-        sources = [each for each in chain(*self.inventory.sources.values()) if each.item.stream]
-        current = {each.item.name: each.item for each in sources if each.is_current}
-        in_use = {source.stream for source in current.values()}
-        former = {str(s.item.stream): s.item for s in sources if s.item.stream not in in_use}
-        logs = self.platform.home.log
-        for source in (*current.values(), *(s for n, s in former.items() if (logs / n).exists())):
+        sources = [
+            version for version in chain(*self.inventory.sources.values()) if version.item.stream
+        ]
+        current_sources = {
+            version.item.name: version.item for version in sources if version.is_current
+        }
+        active_streams = {source.stream for source in current_sources.values()}
+        former_sources = {
+            str(s.item.stream): s.item for s in sources if s.item.stream not in active_streams
+        }
+        log_dir = self.platform.home.log
+        for source in (
+            *current_sources.values(),
+            *(s for n, s in former_sources.items() if (log_dir / n).exists()),
+        ):
             yield source, self.lineage.table(source.table)
 
     def is_in_use(self, source: Source) -> bool:
@@ -211,23 +228,29 @@ class Scope:
 
     def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
         """Yields each training set's folder, service plan and key column classification."""
-        for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD_FILE}")):
-            folder = record.parent
+        for record_path in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD_FILE}")):
+            folder = record_path.parent
             try:
                 plan: ServicePlan = from_data(load_training_set(folder).plan)
             except DamagedData as error:
                 raise DamagedData(error.what, f"Remove {folder}, then erase again.") from error
-            uses, copy = self.inventory.plan_uses(plan), self.copies.trace_training_set(folder)
-            projects = copy.projects or self.inventory.plan_projects(plan)
-            verdict = self.lineage.decide_compiled(folder.name, uses, projects, copy.answers)
+            uses, copied_data = (
+                self.inventory.plan_uses(plan),
+                self.copies.trace_training_set(folder),
+            )
+            projects = copied_data.projects or self.inventory.plan_projects(plan)
+            verdict = self.lineage.decide_compiled(folder.name, uses, projects, copied_data.answers)
             yield folder, plan, verdict
 
     def runs(self) -> Iterator[tuple[Path, KeyVerdict]]:
         """Yields each training run's folder and key column classification."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
-            uses, copied = self.inventory.model_uses(family), self.copies.trace_run(folder).answers
-            yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
+            uses, copied_keys = (
+                self.inventory.model_uses(family),
+                self.copies.trace_run(folder).answers,
+            )
+            yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied_keys)
 
     def model(self, family: str) -> KeyVerdict:
         """Classifies the key columns in a model family's training data, across all versions."""
@@ -250,11 +273,11 @@ class Scope:
         versions = self.inventory.view_versions(view_id)
         if not versions:
             return self.lineage.decide(view_id, (), frozenset())
-        tables = (self.lineage.table(each.item.source.table) for each in versions)
+        table_verdicts = (self.lineage.table(each.item.source.table) for each in versions)
         return KeyVerdict(
             frozenset(each.project for each in versions),
             erased=tuple(keys for each in versions for keys in self.lineage.keys_in(each.item)),
-            foreign=tuple(columns for table in tables for columns in table.foreign),
+            foreign=tuple(columns for table in table_verdicts for columns in table.foreign),
         )
 
     def reads_entity(self, view_id: str) -> bool:
@@ -262,11 +285,11 @@ class Scope:
         versions = self.inventory.view_versions(view_id)
         return not versions or any(self.lineage.reads_entity(v.item.source) for v in versions)
 
-    def statistics_include_entity(self, statistics: Path) -> bool:
+    def statistics_include_entity(self, path: Path) -> bool:
         """Checks whether a view statistics or drift file may include the entity's data."""
-        if statistics.suffix != ".drift":
-            return self.reads_entity(statistics.stem)
-        monitors = [each.item.spec for each in self.inventory.monitors.get(statistics.stem, ())]
+        if path.suffix != ".drift":
+            return self.reads_entity(path.stem)
+        monitors = [each.item.spec for each in self.inventory.monitors.get(path.stem, ())]
         for monitor in monitors:
             family = monitor["family"]
             uses = self.inventory.model_uses(family)
@@ -292,8 +315,8 @@ class Scope:
         return self._models_by_log.get(log) or self._models_by_log.get(family_table(log), [])
 
     def _load_plans(self, family: str, version: int) -> list[ServicePlan]:
-        with suppress(DamagedData), self.platform.gallery() as gallery:
-            return load_version_plans(self.platform.artifacts(), gallery, (family, version))
+        with suppress(DamagedData), self.platform.gallery() as registry:
+            return load_version_plans(self.platform.artifacts(), registry, (family, version))
         return []
 
 
@@ -310,8 +333,12 @@ def compute_scope(
     any other name.
     """
     inventory = read_inventory(platform)
-    applied = [each for each in inventory.entities.get(subject.entity.name, ()) if each.is_current]
-    inventory.add_library(library, applied[-1].project if applied else inventory.only_project or "")
+    current_versions = [
+        each for each in inventory.entities.get(subject.entity.name, ()) if each.is_current
+    ]
+    inventory.add_library(
+        library, current_versions[-1].project if current_versions else inventory.only_project or ""
+    )
     is_exact = subject.is_exact_as_float
     scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}, is_exact))
     if not (include or exclude):
@@ -322,10 +349,12 @@ def compute_scope(
             "Either include it or exclude it.",
         )
     choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
-    undecided = _undecided_locations(scope)
-    for name in (name for name in choices if name not in undecided):
+    undecided_locations = _undecided_locations(scope)
+    for name in (name for name in choices if name not in undecided_locations):
         hint = (
-            did_you_mean(name, undecided, "undecided locations") if undecided else "Omit this name."
+            did_you_mean(name, undecided_locations, "undecided locations")
+            if undecided_locations
+            else "Omit this name."
         )
         raise BadInput(f"location {name!r} is not listed as undecided", hint)
     return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))

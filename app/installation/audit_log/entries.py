@@ -85,9 +85,9 @@ def reason_for(error: BaseException) -> str:
     return error.what if isinstance(error, TondoError) else type(error).__name__
 
 
-def truncate_utf8(text: str, size: int) -> str:
-    """Truncates a string to at most ``size`` UTF-8 bytes."""
-    return text.encode()[:size].decode(errors="ignore")
+def truncate_utf8(text: str, max_bytes: int) -> str:
+    """Truncates a string to at most ``max_bytes`` UTF-8 bytes."""
+    return text.encode()[:max_bytes].decode(errors="ignore")
 
 
 def _redact_text(text: str) -> str:

@@ -68,13 +68,13 @@ class AuditAttempt:
 
 
 def record_change(
-    platform: Platform, kind: str, name: str, action: str, what: str = "", actor: str = ""
+    platform: Platform, kind: str, name: str, action: str, details: str = "", actor: str = ""
 ) -> None:
     """Appends a completed change to the audit log. Raises Unavailable if the write fails.
 
-    An ``action`` that ends with " failed" records a failure, with ``what`` as its reason.
+    An ``action`` that ends with " failed" records a failure, with ``details`` as its reason.
     """
-    change = AuditChange(platform.clock.now(), actor or whoami(), action, kind, name, what, DONE)
+    change = AuditChange(platform.clock.now(), actor or whoami(), action, kind, name, details, DONE)
     if action.endswith(FAILED_SUFFIX):
         change = change.as_failure()
     with _translate_os_errors(platform, f"{action} {name}"), _lock_log(platform) as log:
@@ -87,7 +87,7 @@ def audit_attempt(
     kind: str,
     name: str,
     action: str,
-    what: str = "",
+    details: str = "",
     *,
     required: bool = True,
     is_sensitive: bool = False,
@@ -99,7 +99,7 @@ def audit_attempt(
     ``is_sensitive`` to record only an error's type when its message may contain personal data.
     """
     change = AuditChange(
-        platform.clock.now(), whoami(), action, kind, name, what, RUNNING
+        platform.clock.now(), whoami(), action, kind, name, details, RUNNING
     ).sanitize()
     attempt, path = (
         AuditAttempt(),
@@ -123,41 +123,45 @@ def audit_attempt(
             raise
         finally:
             if descriptor is not None:
-                what = ", ".join(filter(None, (change.what, attempt.result)))
-                entry = replace(change, what=what, outcome=attempt.outcome, reason=attempt.reason)
+                details = ", ".join(filter(None, (change.what, attempt.result)))
+                entry = replace(
+                    change, what=details, outcome=attempt.outcome, reason=attempt.reason
+                )
                 _finish_attempt(platform, path, descriptor, entry.sanitize())
 
 
 def try_record_change(
-    platform: Platform, kind: str, name: str, action: str, what: str = ""
+    platform: Platform, kind: str, name: str, action: str, details: str = ""
 ) -> None:
     """Appends a change to the audit log, logging a warning instead of raising on failure."""
     try:
-        record_change(platform, kind, name, action, what)
+        record_change(platform, kind, name, action, details)
     except Unavailable as error:
         _log.warning("%s", error.what)
 
 
 @contextmanager
 def audit_failures(
-    platform: Platform, kind: str, name: str, action: str, what: str = ""
+    platform: Platform, kind: str, name: str, action: str, details: str = ""
 ) -> Iterator[None]:
     """Records an audit entry if the block fails. Use it when success is audited separately."""
     try:
         yield
     except (TondoError, OSError) as error:
-        record_failure(platform, error, kind, name, action, what)
+        record_failure(platform, error, kind, name, action, details)
         raise
 
 
 def record_failure(
-    platform: Platform, error: BaseException, kind: str, name: str, action: str, what: str = ""
+    platform: Platform, error: BaseException, kind: str, name: str, action: str, details: str = ""
 ) -> None:
     """Records a failed attempt unless the error is already in the audit log. Never raises."""
     if is_recorded(error) or not platform.home.root.exists():
         return
     outcome, reason = outcome_of(error), reason_for(error)
-    change = AuditChange(platform.clock.now(), whoami(), action, kind, name, what, outcome, reason)
+    change = AuditChange(
+        platform.clock.now(), whoami(), action, kind, name, details, outcome, reason
+    )
     try:
         with _lock_log(platform) as log:
             log.append_limited([(change.sanitize(), "")])
@@ -171,10 +175,10 @@ def record_failure(
 def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
     """Records denied or failed requests and their counts. Raises Unavailable on write errors."""
     now, changes = platform.clock.now(), []
-    for (actor, interface, path, what, reason, is_denied), count in refusals.items():
+    for (actor, interface, path, details, reason, is_denied), count in refusals.items():
         outcome = REFUSED if is_denied else FAILED
         action = request_action(outcome)
-        change = AuditChange(now, actor, action, ACCESS, path, what, outcome, reason, count)
+        change = AuditChange(now, actor, action, ACCESS, path, details, outcome, reason, count)
         changes.append((change.sanitize(), interface))
     with _translate_os_errors(platform, "refused requests"), _lock_log(platform) as log:
         log.append_limited(changes)
@@ -203,12 +207,12 @@ def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[Audit
 
 def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
     """Yields all audit log entries in write order, followed by the pending entries."""
-    end, pending = _flush_and_snapshot(platform)
+    end, pending_entries = _flush_and_snapshot(platform)
     for position, _, change in lines_after(platform.home, 0):
         if end is not None and position > end:
             break  # written after the snapshot, which lists it as pending
         yield change
-    yield from pending
+    yield from pending_entries
 
 
 def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChange]]:
@@ -250,16 +254,16 @@ class _AuditWriter:
     ) -> None:
         """Appends (entry, interface) pairs, subject to the rate limits in ``RefusalLimits``."""
         limits = _read_limits(self._platform.home)
-        before, lines = limits.to_json(), limits.advance(self._platform.clock.now())
+        old_state, lines = limits.to_json(), limits.advance(self._platform.clock.now())
         for change, interface in changes:
             lines += limits.add(change, interface)
         if is_final:
             lines += limits.take_pending()
-        if (after := limits.to_json()) != before:
+        if (new_state := limits.to_json()) != old_state:
             path = _limits_file(self._platform.home)
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            with atomic_write(path) as temporary:
-                temporary.write_bytes(after)
+            with atomic_write(path) as temp_path:
+                temp_path.write_bytes(new_state)
                 self.append(lines)
 
     def begin(self, path: Path, change: AuditChange, stack: ExitStack) -> int:

@@ -50,11 +50,11 @@ class RefusalLimits:
 
     def add(self, change: AuditChange, interface: str) -> list[AuditChange]:
         """Counts a refused or failed attempt, and returns the lines to write now."""
-        name, what = (
+        name, details = (
             truncate_utf8(change.name, _MAX_FIELD_BYTES),
             truncate_utf8(change.what, _MAX_FIELD_BYTES),
         )
-        change = replace(change, name=name, what=what)
+        change = replace(change, name=name, what=details)
         # Anonymous callers share a quota per interface, so flooding one does not hide the others.
         caller = f"{UNKNOWN} {interface}" if change.actor == UNKNOWN else change.actor
         if _dedup_key(change) not in self.repeats:
@@ -86,7 +86,7 @@ class RefusalLimits:
     def take_pending(self) -> list[AuditChange]:
         """Returns the pending entries and resets their repeat counts."""
         lines = self.pending()
-        self.repeats = {key: replace(each, count=0) for key, each in self.repeats.items()}
+        self.repeats = {key: replace(change, count=0) for key, change in self.repeats.items()}
         return lines
 
 
@@ -100,6 +100,6 @@ def _dedup_key(change: AuditChange) -> AuditChange:
 
 
 def _without_details(change: AuditChange, interface: str) -> AuditChange:
-    what, action = interface if change.actor == UNKNOWN else "", request_action(change.outcome)
+    details, action = interface if change.actor == UNKNOWN else "", request_action(change.outcome)
     reason = f"more than {MOST_PER_DAY} different requests today"
-    return replace(change, action=action, kind=ACCESS, name=OTHERS, what=what, reason=reason)
+    return replace(change, action=action, kind=ACCESS, name=OTHERS, what=details, reason=reason)

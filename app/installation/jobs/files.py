@@ -15,18 +15,18 @@ from tondo.features.system.files import atomic_write
 _RESULT_FILE, _PROGRESS_FILE, _ERROR_FILE = "result.json", "progress.json", "error.json"
 
 
-def write_progress(folder: Path, step: str, done: int, total: int) -> None:
+def write_progress(folder: Path, step: str, completed_count: int, total: int) -> None:
     """Writes a job's current step and its completed and total counts."""
-    write_json_atomically(folder / _PROGRESS_FILE, [step, done, total])
+    write_json_atomically(folder / _PROGRESS_FILE, [step, completed_count, total])
 
 
 def latest_progress(folder: Path) -> tuple[str, int, int] | None:
     """Returns the last reported (step, done, total), or None."""
     try:
-        step, done, total = orjson.loads((folder / _PROGRESS_FILE).read_bytes())
+        step, completed_count, total = orjson.loads((folder / _PROGRESS_FILE).read_bytes())
     except (OSError, ValueError):
         return None
-    return step, done, total
+    return step, completed_count, total
 
 
 def write_result(folder: Path, result: object) -> None:
@@ -57,19 +57,19 @@ def read_error(folder: Path) -> TondoError | None:
         return None
 
 
-def deserialize_error(kind: str, what: str, hint: str) -> TondoError:
+def deserialize_error(type_name: str, message: str, hint: str) -> TondoError:
     """Reconstructs an error that was raised in another process."""
-    error_types = {each.__name__: each for each in _subclasses(TondoError)}
-    return error_types.get(kind, AppError)(what, hint)
+    error_types = {error_class.__name__: error_class for error_class in _subclasses(TondoError)}
+    return error_types.get(type_name, AppError)(message, hint)
 
 
 def write_json_atomically(path: Path, data: object) -> None:
     """Writes a JSON file atomically."""
-    with atomic_write(path) as temporary:
-        temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
+    with atomic_write(path) as temp_path:
+        temp_path.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
-def _subclasses(kind: type[TondoError]) -> Iterator[type[TondoError]]:
-    for subclass in kind.__subclasses__():
+def _subclasses(error_type: type[TondoError]) -> Iterator[type[TondoError]]:
+    for subclass in error_type.__subclasses__():
         yield subclass
         yield from _subclasses(subclass)

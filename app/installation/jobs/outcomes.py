@@ -32,18 +32,18 @@ class JobOutcome:
     was_stopped: bool = False
 
 
-def outcome(cluster: Cluster, job: str) -> JobOutcome | None:
+def outcome(cluster: Cluster, job_id: str) -> JobOutcome | None:
     """Returns a job's outcome, or None if unfinished. Raises Unavailable if the query fails."""
-    failure = ray_jobs.failure(cluster, job)
+    failure = ray_jobs.failure(cluster, job_id)
     if not failure:
         return None if failure is None else JobOutcome()
-    what = f"request to the Ray dashboard at {cluster.dashboard} failed for job {job}"
+    message = f"request to the Ray dashboard at {cluster.dashboard} failed for job {job_id}"
     try:
-        status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job}")
+        status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job_id}")
     except OSError as error:
-        raise Unavailable(f"{what}: {error}", "Run: tondo status") from error
+        raise Unavailable(f"{message}: {error}", "Run: tondo status") from error
     if status not in (200, 404):
-        raise Unavailable(f"{what}: status {status}", "Run: tondo status")
+        raise Unavailable(f"{message}: status {status}", "Run: tondo status")
     details = orjson.loads(body) if status == 200 else None
     if details is None or details["status"] == "STOPPED":
         return JobOutcome(failure, transient=True, was_stopped=True)

@@ -46,14 +46,16 @@ def client(cluster: Cluster) -> Any:
 @contextmanager
 def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
     """Yields a Ray job client, translating its errors to NotFound or Unavailable."""
-    jobs = client(cluster)
+    job_client = client(cluster)
     try:
-        yield jobs
+        yield job_client
     except (OSError, RuntimeError) as error:
         if "status code 404" in str(error):  # Ray's errors have the status only in their text
             raise NotFound(f"{subject} not found in Ray", "Run: tondo status") from error
-        what = f"request to the Ray dashboard at {cluster.dashboard} failed for {subject}: {error}"
-        raise Unavailable(what, "Run: tondo status") from error
+        message = (
+            f"request to the Ray dashboard at {cluster.dashboard} failed for {subject}: {error}"
+        )
+        raise Unavailable(message, "Run: tondo status") from error
 
 
 def ask(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, bytes, str]:
@@ -85,10 +87,10 @@ def submit(
     import shlex
     import sys
 
-    priority = ["nice", "-n", str(niceness)] if niceness else []
-    command = shlex.join([*priority, sys.executable, "-m", module, *arguments])
-    with _job_api(cluster, f"job {name}") as jobs:
-        job_id: str = jobs.submit_job(
+    nice_prefix = ["nice", "-n", str(niceness)] if niceness else []
+    command = shlex.join([*nice_prefix, sys.executable, "-m", module, *arguments])
+    with _job_api(cluster, f"job {name}") as job_client:
+        job_id: str = job_client.submit_job(
             entrypoint=command,
             submission_id=name,
             metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
@@ -97,49 +99,51 @@ def submit(
     return job_id
 
 
-def follow(cluster: Cluster, job: str, on_poll: Callable[[], None]) -> None:
+def follow(cluster: Cluster, job_id: str, on_poll: Callable[[], None]) -> None:
     """Waits for a job to finish, calling ``on_poll`` after each poll.
 
     If the job fails, raises AppError with the error from its log.
     """
-    for _ in _poll(cluster, job):
+    for _ in _poll(cluster, job_id):
         on_poll()  # called outside _poll so that its errors are not reported as dashboard errors
 
 
-def _poll(cluster: Cluster, job: str) -> Iterator[None]:
-    with _job_api(cluster, f"job {job}") as jobs:
-        while (state := jobs.get_job_status(job).value) not in _TERMINAL_STATES:
+def _poll(cluster: Cluster, job_id: str) -> Iterator[None]:
+    with _job_api(cluster, f"job {job_id}") as job_client:
+        while (state := job_client.get_job_status(job_id).value) not in _TERMINAL_STATES:
             yield
             time.sleep(_POLL_SECONDS)
         if state != "SUCCEEDED":
-            raise _error_from_log(job, state, jobs.get_job_logs(job))
+            raise _error_from_log(job_id, state, job_client.get_job_logs(job_id))
 
 
-def failure(cluster: Cluster, job: str) -> str | None:
+def failure(cluster: Cluster, job_id: str) -> str | None:
     """Returns a job's failure message, "" if it succeeded, or None if it is unfinished."""
-    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
-        if (state := jobs.get_job_status(job).value) not in _TERMINAL_STATES:
+    with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
+        if (state := job_client.get_job_status(job_id).value) not in _TERMINAL_STATES:
             return None
         return (
-            "" if state == "SUCCEEDED" else _error_from_log(job, state, jobs.get_job_logs(job)).what
+            ""
+            if state == "SUCCEEDED"
+            else _error_from_log(job_id, state, job_client.get_job_logs(job_id)).what
         )
     return "the platform stopped before the job ended"
 
 
-def stop(cluster: Cluster, job: str) -> None:
+def stop(cluster: Cluster, job_id: str) -> None:
     """Stops a job and waits for it to exit; does nothing if it has finished or does not exist."""
-    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
-        jobs.stop_job(job)
-        while jobs.get_job_status(job).value not in _TERMINAL_STATES:
+    with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
+        job_client.stop_job(job_id)
+        while job_client.get_job_status(job_id).value not in _TERMINAL_STATES:
             time.sleep(_POLL_SECONDS)
 
 
-def delete_job(cluster: Cluster, job: str) -> None:
+def delete_job(cluster: Cluster, job_id: str) -> None:
     """Deletes a finished job so that its id can be reused. Raises Conflict if it is running."""
-    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
-        if jobs.get_job_status(job).value not in _TERMINAL_STATES:
-            raise Conflict(f"job {job} is still running", "Wait for it to finish.")
-        jobs.delete_job(job)
+    with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
+        if job_client.get_job_status(job_id).value not in _TERMINAL_STATES:
+            raise Conflict(f"job {job_id} is still running", "Wait for it to finish.")
+        job_client.delete_job(job_id)
 
 
 def running_jobs(cluster: Cluster) -> tuple[str, ...]:
@@ -151,7 +155,8 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
 def unfinished_jobs(cluster: Cluster) -> Mapping[str, str]:
     """Maps each unfinished job's id to its project, or to "" if it has none."""
     return {
-        job: metadata.get(PROJECT, "") for job, metadata in unfinished_job_metadata(cluster).items()
+        job_id: metadata.get(PROJECT, "")
+        for job_id, metadata in unfinished_job_metadata(cluster).items()
     }
 
 
@@ -164,43 +169,47 @@ def unfinished_job_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]
 def unfinished_user_jobs(cluster: Cluster) -> list[str]:
     """Returns the ids of unfinished training runs and user jobs."""
     return sorted(
-        job for job, metadata in unfinished_job_metadata(cluster).items() if _CHORE not in metadata
+        job_id
+        for job_id, metadata in unfinished_job_metadata(cluster).items()
+        if _CHORE not in metadata
     )
 
 
-def chores_started_before(cluster: Cluster, at: int) -> list[str]:
-    """Returns the ids of unfinished background jobs that started before ``at`` (UTC µs)."""
+def chores_started_before(cluster: Cluster, cutoff: int) -> list[str]:
+    """Returns the ids of unfinished background jobs that started before ``cutoff`` (UTC µs)."""
     return sorted(
         str(job.submission_id)
         for job in _listed(cluster)
         if _CHORE in (job.metadata or {})
         and job.status.value not in _TERMINAL_STATES
         and job.start_time is not None
-        and job.start_time * 1_000 < at
+        and job.start_time * 1_000 < cutoff
     )
 
 
 def stop_chores(cluster: Cluster) -> None:
     """Stops all running background jobs. Their next run completes any remaining work."""
-    with _job_api(cluster, "background jobs") as jobs:
-        for job in jobs.list_jobs():
+    with _job_api(cluster, "background jobs") as job_client:
+        for job in job_client.list_jobs():
             if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
-                jobs.stop_job(job.submission_id)
+                job_client.stop_job(job.submission_id)
 
 
 def _listed(cluster: Cluster) -> list[Any]:
-    with _job_api(cluster, "the job list") as jobs:
-        return list(jobs.list_jobs())
+    with _job_api(cluster, "the job list") as job_client:
+        return list(job_client.list_jobs())
 
 
-def _error_from_log(job: str, state: str, log: str) -> AppError:
+def _error_from_log(job_id: str, state: str, log: str) -> AppError:
     """Extracts a failed job's error from its log, falling back to the last line."""
     lines = [line for line in log.strip().splitlines() if line.strip()]
-    what, hint = (
+    message, hint = (
         next((line.removeprefix(prefix) for line in reversed(lines) if line.startswith(prefix)), "")
         for prefix in ("Error: ", "Hint: ")
     )
-    if what:
-        return AppError(what, hint)
+    if message:
+        return AppError(message, hint)
     last_line = lines[-1] if lines else "its log is empty"
-    return AppError(f"job {job} {state.lower()}: {last_line}", f"View the log: ray job logs {job}")
+    return AppError(
+        f"job {job_id} {state.lower()}: {last_line}", f"View the log: ray job logs {job_id}"
+    )

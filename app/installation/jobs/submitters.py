@@ -101,40 +101,40 @@ def current_submitter() -> Submitter | None:
 
 def current_job() -> str:
     """Returns the ID of the Ray job running this process or making this API call, or ""."""
-    who = caller.get()
-    if isinstance(who, Delegate):
-        return who.job
+    identity = caller.get()
+    if isinstance(identity, Delegate):
+        return identity.job
     submitter = current_submitter()
     return submitter.job if submitter else ray_job()
 
 
-def submitter_for(platform: Platform, who: Identity | None, project: str) -> Submitter | None:
-    """Returns the submitter for a job started by ``who``, defaulting to the current submitter.
+def submitter_for(platform: Platform, identity: Identity | None, project: str) -> Submitter | None:
+    """Returns the submitter for a job started by ``identity``, defaulting to the current submitter.
 
     Returns None for a local user, or if access control is disabled. Raises
     Unauthorized if the caller's key has just been revoked.
     """
     parent_submitter = current_submitter()
-    if who is None or not who.name:
+    if identity is None or not identity.name:
         return parent_submitter and replace(parent_submitter, project=project)
     if platform.settings.http.auth == "off":
         return None
     # In a background worker, `who` has only a name and roles; the rest is in the environment.
-    origin = who if isinstance(who, Delegate) else parent_submitter
-    origin = origin if origin and origin.name == who.name else None
+    origin = identity if isinstance(identity, Delegate) else parent_submitter
+    origin = origin if origin and origin.name == identity.name else None
     created_at = None
-    if who.name.startswith(KEY_PREFIX):
+    if identity.name.startswith(KEY_PREFIX):
         creation_times = {key.identity.name: key.created_at for key in platform.keys().list()}
-        if (created_at := creation_times.get(who.name)) is None:
-            raise Unauthorized(f"{who.name} was revoked or has expired", "Use a valid key.")
+        if (created_at := creation_times.get(identity.name)) is None:
+            raise Unauthorized(f"{identity.name} was revoked or has expired", "Use a valid key.")
     cluster, http = platform.cluster(), platform.settings.http
     return Submitter(
-        name=who.name,
+        name=identity.name,
         home=str(platform.home.root),
         url=cluster.http if cluster else f"http://{http.host}:{http.port}",
         job=origin.job if origin else "",
         project=project,
-        was_operator=who.may(Role.OPERATOR, EVERYWHERE),
+        was_operator=identity.may(Role.OPERATOR, EVERYWHERE),
         key_created_at=created_at,
         groups=origin.groups if origin else (),
         dashboard=cluster.dashboard if cluster and cluster.owned else "",
@@ -180,8 +180,10 @@ def job_token() -> str:
     try:
         secret = job_secret_file(home).read_bytes()
     except FileNotFoundError:
-        what = "cannot authenticate the job: the platform's files are not available on this node"
-        raise Unavailable(what, "Call tondo.open() in the task first, or use the driver.") from None
+        message = "cannot authenticate the job: the platform's files are not available on this node"
+        raise Unavailable(
+            message, "Call tondo.open() in the task first, or use the driver."
+        ) from None
     return f"{TOKEN_PREFIX}{signed_value}.{_sign(secret, _PROOF, signed_value)}"
 
 
@@ -191,8 +193,10 @@ def verify_token(home: Home, token: str) -> Submitter:
     payload, _, seal = signed_value.partition(".")
     with suppress(FileNotFoundError):
         secret = job_secret_file(home).read_bytes()
-        expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
-        if hmac.compare_digest(f"{seal}.{proof}".encode(), expected.encode()):
+        expected_signature = (
+            f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
+        )
+        if hmac.compare_digest(f"{seal}.{proof}".encode(), expected_signature.encode()):
             return _decode_submitter(payload)
     hint = f"Resubmit the job without overriding {SUBMITTER_VARIABLE}."
     raise Unauthorized("the job's credentials are not valid", hint)
@@ -225,5 +229,7 @@ def _decode_submitter(payload: str) -> Submitter:
         data = orjson.loads(urlsafe_b64decode(payload))
         return Submitter(**{**data, "groups": tuple(data["groups"])})
     except (ValueError, TypeError, KeyError):
-        what = f"the environment variable {SUBMITTER_VARIABLE} is not valid"
-        raise SettingsError(what, "Unset it. Tondo sets it automatically for each job.") from None
+        message = f"the environment variable {SUBMITTER_VARIABLE} is not valid"
+        raise SettingsError(
+            message, "Unset it. Tondo sets it automatically for each job."
+        ) from None

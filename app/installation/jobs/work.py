@@ -65,9 +65,9 @@ class OperationStore:
         """
         self.remove_expired()
         self._check_free_space(len(first_chunk))
-        id, directory = self._create_entry(owner)
+        upload_id, directory = self._create_entry(owner)
         entry_file_path(directory, name).write_bytes(first_chunk)
-        return id
+        return upload_id
 
     def start_folder_upload(self, owner: str, root: str) -> str:
         """Starts a folder upload and returns its ID. Raises BadInput if ``root`` is invalid.
@@ -76,9 +76,9 @@ class OperationStore:
         """
         _check_path(root)
         self.remove_expired()
-        id, directory = self._create_entry(owner)
+        upload_id, directory = self._create_entry(owner)
         (directory / _ROOT).write_text(root)
-        return id
+        return upload_id
 
     def extend(self, owner: str, id: str, offset: int, chunk: bytes) -> int:
         """Appends a chunk to an upload at offset ``offset``, and returns the new size.
@@ -144,16 +144,16 @@ class OperationStore:
         Raises Unavailable if the concurrency limit has been reached.
         """
         self.remove_expired()
-        running = [
+        active_owners = [
             (entry / _OWNER).read_text() for entry in self._folders() if self._is_running(entry)
         ]
-        if len(running) >= _MOST or running.count(owner) >= _MAX_PER_CALLER:
-            what = (
-                f"too many concurrent operations: {running.count(owner)} started by you, "
-                f"{len(running)} in total"
+        if len(active_owners) >= _MOST or active_owners.count(owner) >= _MAX_PER_CALLER:
+            message = (
+                f"too many concurrent operations: {active_owners.count(owner)} started by you, "
+                f"{len(active_owners)} in total"
             )
-            raise Unavailable(what, "Try again after an operation finishes.")
-        id, directory = self._create_entry(owner)
+            raise Unavailable(message, "Try again after an operation finishes.")
+        operation_id, directory = self._create_entry(owner)
         write_json_atomically(directory / REQUEST, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
         command = ["nice", "-n", "10", sys.executable, "-m", _WORKER_MODULE, str(directory)]
@@ -169,7 +169,7 @@ class OperationStore:
         with suppress(psutil.NoSuchProcess):  # already exited
             started_at = psutil.Process(int(pid)).create_time()
             (directory / _PROCESS).write_text(f"{int(pid)} {started_at}")
-        return id
+        return operation_id
 
     def result(self, owner: str, id: str) -> Any:
         """Returns an operation's result, or None if it is running. Re-raises any failure."""
@@ -208,21 +208,21 @@ class OperationStore:
             raise Unavailable("the platform's disk is almost full", hint)
 
     def _create_entry(self, owner: str) -> tuple[str, Path]:
-        id = uuid4().hex
-        directory = self.folder / id
+        entry_id = uuid4().hex
+        directory = self.folder / entry_id
         directory.mkdir(parents=True, mode=0o700)
         (directory / _OWNER).write_text(owner)
-        return id, directory
+        return entry_id, directory
 
-    def _owned_directory(self, owner: str, id: str) -> Path:
-        directory = self.folder / id
+    def _owned_directory(self, owner: str, entry_id: str) -> Path:
+        directory = self.folder / entry_id
         if (
-            not _ID_PATTERN.fullmatch(id)
+            not _ID_PATTERN.fullmatch(entry_id)
             or not directory.is_dir()
             or (directory / _OWNER).read_text() != owner
         ):
             raise NotFound(
-                f"upload or operation {id} not found",
+                f"upload or operation {entry_id} not found",
                 "Uploads and operations expire after one day.",
             )
         return directory
@@ -238,18 +238,22 @@ class OperationStore:
         try:
             pid, _, started_at = (directory / _PROCESS).read_text().partition(" ")
             process = psutil.Process(int(pid))
-            is_same = process.create_time() == float(started_at)  # pids can be reused
-            return process if is_same and process.status() != psutil.STATUS_ZOMBIE else None
+            is_same_process = process.create_time() == float(started_at)  # pids can be reused
+            return process if is_same_process and process.status() != psutil.STATUS_ZOMBIE else None
         except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
             return None
 
     def remove_expired(self) -> bool:
         """Removes expired entries and returns whether there were any. Safe to run concurrently."""
-        old = [directory for directory in self._folders() if _age_s(directory) > _RETENTION_S]
-        expired = [directory for directory in old if not self._is_running(directory)]
-        for directory in expired:
+        old_directories = [
+            directory for directory in self._folders() if _age_s(directory) > _RETENTION_S
+        ]
+        expired_directories = [
+            directory for directory in old_directories if not self._is_running(directory)
+        ]
+        for directory in expired_directories:
             shutil.rmtree(directory, ignore_errors=True)
-        return bool(expired)
+        return bool(expired_directories)
 
 
 def entry_file_path(folder: Path, name: str) -> Path:

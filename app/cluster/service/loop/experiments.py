@@ -86,13 +86,13 @@ class ExperimentReconciler:
 
     def running(self) -> Mapping[str, ServedArms]:
         """Returns the arms of running experiments, keyed by model."""
-        running = [
-            _parse_experiment(stored)
-            for stored in self.catalog.list_by_phase("Experiment", RUNNING)
+        running_experiments = [
+            _parse_experiment(stored_resource)
+            for stored_resource in self.catalog.list_by_phase("Experiment", RUNNING)
         ]
         return {
             experiment.spec.model: served_arms(experiment.name, experiment.spec, experiment.course)
-            for experiment in running
+            for experiment in running_experiments
             if experiment.course.phase == RUNNING
         }
 
@@ -101,28 +101,31 @@ class ExperimentReconciler:
 
         Running experiments take precedence over waiting ones.
         """
-        now, changed, running = self.clock.now(), False, list[_StoredExperiment]()
-        experiments = [_parse_experiment(stored) for stored in self.catalog.list("Experiment")]
+        now, has_changed, running_experiments = self.clock.now(), False, list[_StoredExperiment]()
+        experiments = [
+            _parse_experiment(stored_resource)
+            for stored_resource in self.catalog.list("Experiment")
+        ]
         experiments.sort(key=lambda experiment: experiment.course.phase != RUNNING)
         any_running = experiments and experiments[0].course.phase == RUNNING
         replicas = (self.world.replicas() if any_running else None) or ()
         for experiment in experiments:
             old_status, state = (
                 experiment.stored.status,
-                self._advance(experiment, running, replicas, now),
+                self._advance(experiment, running_experiments, replicas, now),
             )
             if state != stored_experiment_state(old_status):
                 status = to_experiment_status(state, old_status, now)
                 self.catalog.set_status("Experiment", experiment.name, status, expect=old_status)
-                changed = True
+                has_changed = True
             if state.phase == RUNNING:
-                running.append(replace(experiment, course=state))
-        return changed
+                running_experiments.append(replace(experiment, course=state))
+        return has_changed
 
     def _advance(
         self,
         experiment: _StoredExperiment,
-        running: list[_StoredExperiment],
+        running_experiments: list[_StoredExperiment],
         replicas: Sequence[Replica],
         now: int,
     ) -> ExperimentState:
@@ -134,14 +137,14 @@ class ExperimentReconciler:
         try:
             deployment = self._find_deployment(spec.model)
             if state.phase == RUNNING:
-                evidence = _arm_tallies(experiment, replicas)
+                arm_tallies = _arm_tallies(experiment, replicas)
                 reason = _superseded_reason(spec, state, deployment) or guardrail_violation(
-                    experiment.name, spec, evidence
+                    experiment.name, spec, arm_tallies
                 )
                 if reason:
                     return mark_stopped(state, reason, now)
                 return replace(state, message=_status_message(spec, state, deployment))
-            offset = _allocate_offset(experiment, running, now)
+            offset = _allocate_offset(experiment, running_experiments, now)
             versions = tuple(self._resolve_version(arm, deployment) for arm in spec.arms)
         except TondoError as error:
             return replace(state, phase=WAITING, message=error.what, hint=error.hint)
@@ -165,17 +168,19 @@ class ExperimentReconciler:
                     f"version {version.version} of arm {arm.name} was refused: {verdict.refused}"
                 )
                 return replace(state, phase=phase, ended=now, message=reason, hint=verdict.hint)
-        running = replace(state, phase=RUNNING, began=now, ended=0, hint="", adapted=())
-        return replace(running, message=_status_message(spec, running, deployment))
+        running_state = replace(state, phase=RUNNING, began=now, ended=0, hint="", adapted=())
+        return replace(running_state, message=_status_message(spec, running_state, deployment))
 
     def _find_deployment(self, model: str) -> _ActiveDeployment:
         """Returns a model's deployment. Raises Conflict if it is not serving a version yet."""
-        stored, spec = deployment_of(model, self.catalog.list("Deployment"))
-        progress = progress_from_status(stored.status)
+        stored_resource, spec = deployment_of(model, self.catalog.list("Deployment"))
+        progress = progress_from_status(stored_resource.status)
         if progress.serving is None:
-            what = f"{stored.resource.address} is not serving a version yet"
-            raise Conflict(what, f"For details, run: tondo why {stored.resource.address}")
-        return _ActiveDeployment(stored, spec, progress, progress.serving)
+            message = f"{stored_resource.resource.address} is not serving a version yet"
+            raise Conflict(
+                message, f"For details, run: tondo why {stored_resource.resource.address}"
+            )
+        return _ActiveDeployment(stored_resource, spec, progress, progress.serving)
 
     def _resolve_version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> Candidate:
         """Resolves an arm's model version.
@@ -194,9 +199,9 @@ class ExperimentReconciler:
         return Candidate(version.version, version.package(deployment.spec.part))
 
 
-def _parse_experiment(stored: StoredResource) -> _StoredExperiment:
-    spec = ExperimentSpec.model_validate(stored.resource.spec)
-    return _StoredExperiment(stored, spec, current_experiment_state(stored))
+def _parse_experiment(stored_resource: StoredResource) -> _StoredExperiment:
+    spec = ExperimentSpec.model_validate(stored_resource.resource.spec)
+    return _StoredExperiment(stored_resource, spec, current_experiment_state(stored_resource))
 
 
 def _superseded_reason(
@@ -215,34 +220,38 @@ def _superseded_reason(
 
 def _arm_tallies(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
     """Returns an experiment's request statistics per arm, merged across replicas."""
-    run = experiment_run_id(experiment.name, experiment.course)
+    run_id = experiment_run_id(experiment.name, experiment.course)
     reports = [
-        slot.evidence for replica in replicas if (slot := replica.get(experiment.spec.model))
+        model_report.evidence
+        for replica in replicas
+        if (model_report := replica.get(experiment.spec.model))
     ]
-    return merge_tallies(report["arms"] for report in reports if report.get("stage") == run)
+    return merge_tallies(report["arms"] for report in reports if report.get("stage") == run_id)
 
 
 def _allocate_offset(
-    experiment: _StoredExperiment, running: list[_StoredExperiment], now: int
+    experiment: _StoredExperiment, running_experiments: list[_StoredExperiment], now: int
 ) -> float:
     """Returns the experiment's offset in its layer. Raises Conflict if it cannot start yet."""
     spec = experiment.spec
     if spec.start is not None and now < spec.start:
         raise Conflict(f"scheduled to start at {format_time(spec.start)}")
-    for other in running:
+    for other in running_experiments:
         if other.spec.model == spec.model:
             hint = "Wait for the running experiment to stop, or add these arms to it."
             raise Conflict(
                 f"Experiment/{other.name} is already running on model {spec.model}", hint
             )
-    same_layer = [other for other in running if other.layer == experiment.layer]
-    used_ranges = [(o.course.place, o.course.place + reserved_fraction(o.spec)) for o in same_layer]
+    layer_experiments = [other for other in running_experiments if other.layer == experiment.layer]
+    used_ranges = [
+        (o.course.place, o.course.place + reserved_fraction(o.spec)) for o in layer_experiments
+    ]
     offset = find_free_offset(reserved_fraction(spec), used_ranges)
     if offset is None:
-        names = ", ".join(other.name for other in same_layer)
+        names = ", ".join(other.name for other in layer_experiments)
         hint = "Wait for one of those experiments to stop, or give the arms less traffic."
-        what = f"not enough unallocated traffic in layer {experiment.layer} (in use by {names})"
-        raise Conflict(what, hint)
+        message = f"not enough unallocated traffic in layer {experiment.layer} (in use by {names})"
+        raise Conflict(message, hint)
     return offset
 
 

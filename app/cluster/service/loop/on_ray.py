@@ -104,7 +104,7 @@ def build_plane(home: str) -> ControlPlane:
     platform = open_primary_platform(home)
     settings = platform.settings.control
     catalog = platform.catalog_writer("the control actor")
-    gallery = platform.gallery_writer("the control actor")
+    registry = platform.gallery_writer("the control actor")
     if is_standby_enabled(platform.settings):  # and no other machine can have the home now
         run_periodically(Standby(platform).update, _STANDBY_S)
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
@@ -113,10 +113,10 @@ def build_plane(home: str) -> ControlPlane:
     ledger = SloLedger(platform.home.levels)
     if uses_proxy_counts():  # in a thread, because the loop is slow while replicas are missing
         run_periodically(ProxySync(platform, ledger).follow, _PROXY_POLL_S, "cannot count requests")
-    chores = _chores(platform, catalog, gallery, OutageDetector(platform, tables), ledger)
+    chores = _chores(platform, catalog, registry, OutageDetector(platform, tables), ledger)
     return ControlPlane(
         catalog,
-        gallery,
+        registry,
         platform.artifacts(),
         RayClusterRuntime(platform),
         PackageValidator(
@@ -144,8 +144,8 @@ def build_plane(home: str) -> ControlPlane:
 def _chores(
     platform: Platform,
     catalog: Catalog,
-    gallery: AuditedRegistry,
-    outages: OutageDetector,
+    registry: AuditedRegistry,
+    outage_detector: OutageDetector,
     ledger: SloLedger,
 ) -> PeriodicTasks:
     clock = platform.clock
@@ -155,29 +155,29 @@ def _chores(
     )
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
-    monitors = MonitorScheduler(catalog, clock, partial(check_monitors, platform))
-    adaptations = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
-    schedules = TrainingScheduler(platform, catalog, partial(start, platform))
-    rules = create_rule_engine(platform, catalog, gallery, partial(start_once, platform))
+    monitor_scheduler = MonitorScheduler(catalog, clock, partial(check_monitors, platform))
+    adaptation_scheduler = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
+    training_scheduler = TrainingScheduler(platform, catalog, partial(start, platform))
+    rule_engine = create_rule_engine(platform, catalog, registry, partial(start_once, platform))
     return PeriodicTasks(
         clock,
         {
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
             "EndLostRun": (_CHORE_INTERVAL, partial(close_lost_runs, platform, catalog)),
-            "CheckMonitor": (_CHORE_INTERVAL, monitors),
+            "CheckMonitor": (_CHORE_INTERVAL, monitor_scheduler),
             "CheckServed": (
                 MINUTE,
                 PeriodicChecks(platform, catalog, partial(check_served, platform)),
             ),
-            "AdaptExperiment": (_CHORE_INTERVAL, adaptations),
+            "AdaptExperiment": (_CHORE_INTERVAL, adaptation_scheduler),
             "CheckRollout": (
                 MINUTE,
                 RolloutCheckScheduler(catalog, clock, partial(jobs.start, "rollout")),
             ),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
-            "BeginRun": (_CHORE_INTERVAL, schedules),
+            "BeginRun": (_CHORE_INTERVAL, training_scheduler),
             "RetryRun": (
                 _CHORE_INTERVAL,
                 TrainingRetries(platform, catalog, partial(start_once, platform)),
@@ -192,9 +192,9 @@ def _chores(
             ),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
             "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
-            "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outages)),
+            "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outage_detector)),
             "NoteAlerts": (_CHORE_INTERVAL, alerting),
-            "ApplyRules": (_CHORE_INTERVAL, rules),
+            "ApplyRules": (_CHORE_INTERVAL, rule_engine),
             "SpreadReplicas": (_CHORE_INTERVAL, partial(spread_replicas, platform)),
         },
         alerting.record_task_outcome,
@@ -207,10 +207,10 @@ def _needs_snapshot(platform: Platform) -> bool:
 
 def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
     """Submits a job to check the given monitors. Returns False if one is already running."""
-    first, *others = monitors
-    extra_flags = [f"--also={name}" for name in others]
+    first_monitor, *other_monitors = monitors
+    extra_flags = [f"--also={name}" for name in other_monitors]
     return RayJobs(platform).start(
-        "monitor", first, ["monitor", "check", first, "--act", *extra_flags]
+        "monitor", first_monitor, ["monitor", "check", first_monitor, "--act", *extra_flags]
     )
 
 
@@ -326,7 +326,9 @@ class RayClusterRuntime:
             values = [*(model[name] for name in fields), model.get("transient", False)]
             return ReplicaModelReport(*[*values, model.get("loaded", True)])
 
-        return [{model["name"]: to_report(model) for model in each} for each in replicas] or None
+        return [
+            {model["name"]: to_report(model) for model in replica} for replica in replicas
+        ] or None
 
     def push(self, state: DesiredState) -> None:
         """Sends the desired models to every replica."""
@@ -396,7 +398,11 @@ class RayDedicatedReplicas:
             return
         home = str(self.platform.home.root)
         _deploy(
-            self.platform, home, (model,), receives_traffic=to == ReplicaStage.ASKED, needs=needs
+            self.platform,
+            home,
+            (model,),
+            receives_traffic=to == ReplicaStage.ASKED,
+            resources=needs,
         )
 
     def work(self) -> LoadSample | None:
@@ -405,10 +411,10 @@ class RayDedicatedReplicas:
         replicas = _try_serve_call(predictors.busy, settings.serving.places, _STATUS_SECONDS)
         if replicas is None:
             return None
-        by_model = Counter[str]()
+        load_by_model = Counter[str]()
         for replica in replicas:
-            by_model.update(replica)
-        return LoadSample(self.platform.clock.now(), settings.min_replicas, by_model)
+            load_by_model.update(replica)
+        return LoadSample(self.platform.clock.now(), settings.min_replicas, load_by_model)
 
 
 def open_predictions(home: str) -> LakePredictions:
@@ -431,11 +437,11 @@ def build_cache(home: str) -> OnlineReads:
 
 def start_serve(home: Home, settings: Settings) -> None:
     """Starts Ray Serve and HAProxy if they are not already running."""
-    http = settings.http
+    http_settings = settings.http
     publish_saved_state(home)
     # Serve replaces an HAProxy that was too slow to start; running an application waits for it.
     with suppress(TimeoutError, RayActorError):
-        serve.start(http_options={"host": http.host, "port": http.port})
+        serve.start(http_options={"host": http_settings.host, "port": http_settings.port})
 
 
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
@@ -461,7 +467,7 @@ def _deploy(
     *,
     receives_traffic: bool = True,
     wait: bool = True,
-    needs: ReplicaResources = NO_RESOURCES,
+    resources: ReplicaResources = NO_RESOURCES,
 ) -> None:
     settings = platform.settings.serving
     try:
@@ -476,11 +482,11 @@ def _deploy(
             max_in_flight=settings.max_in_flight,
             is_spread=len(eligible_nodes()) > 1,
             is_awaited=wait,
-            needs=needs,
+            needs=resources,
         )
     except RuntimeError as error:
         applications = serve.status().applications.values()
-        messages = [d.message for each in applications for d in each.deployments.values()]
+        messages = [d.message for app in applications for d in app.deployments.values()]
         lines = [line for message in messages for line in message.splitlines() if "Error: " in line]
         problem = f"the prediction service did not start: {lines[-1].strip() if lines else error}"
         raise Unavailable(problem, "Run tondo doctor.") from error
@@ -515,8 +521,8 @@ def flush_and_stop(ray_client: Any, pools: Iterable[int], *, remove: bool) -> bo
             writer = ray_client.get_actor(name, namespace=NAMESPACE)
             ray_client.get(writer.commit.remote(), timeout=10.0)
     with suppress(Exception):
-        control = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
-        ray_client.get(control.stop.remote(), timeout=10.0)
+        control_actor = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
+        ray_client.get(control_actor.stop.remote(), timeout=10.0)
     with suppress(Exception):
         hand_over([name for name in actor_names(ray_client) if name.startswith(f"{STREAM}:")])
     if remove:

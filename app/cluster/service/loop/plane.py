@@ -163,10 +163,10 @@ class ControlPlane:
         thousands of deployments.
         """
         updates = [action for action in actions if isinstance(action, Remember)]
-        others = (action for action in actions if not isinstance(action, Remember))
+        other_actions = (action for action in actions if not isinstance(action, Remember))
         with self.catalog.together():
             failures = self._execute_each(updates, counts)
-        return failures + self._execute_each(others, counts)
+        return failures + self._execute_each(other_actions, counts)
 
     def _execute_each(self, actions: Iterable[Action], counts: Counter[str]) -> list[Exception]:
         failures: list[Exception] = []
@@ -180,39 +180,56 @@ class ControlPlane:
         return failures
 
     def _plan_actions(self) -> tuple[Action, ...]:
-        stored = self.catalog.list("Deployment")
+        stored_deployments = self.catalog.list("Deployment")
         library, services = self._definitions()
         self.world.refresh_streams(library.sources())
         projects = project_specs(s.resource for s in self.catalog.list("Project"))
-        deployments = tuple(_parse_deployment(each, projects, self.spent) for each in stored)
-        observed = self._observe(stored, deployments)
-        desired = DesiredCluster(
+        deployments = tuple(
+            _parse_deployment(resource, projects, self.spent) for resource in stored_deployments
+        )
+        observed_cluster = self._observe(stored_deployments, deployments)
+        desired_cluster = DesiredCluster(
             deployments,
-            services=services_digest(services, self._policies(observed.pushed), self._projects()),
+            services=services_digest(
+                services, self._policies(observed_cluster.pushed), self._projects()
+            ),
             actors=desired_actors(library, self.caches, self.world.apart()),
             # If two deployments serve one model, the first by name wins.
-            own=self._scales.own({d.model: d.replicas for d in deployments[::-1]}, observed.own),
+            own=self._scales.own(
+                {d.model: d.replicas for d in deployments[::-1]}, observed_cluster.own
+            ),
             arms=self._experiments.running(),
         )
-        timeout = self.staging_timeout_us
-        return reconcile(desired, observed, self.clock.now(), staging_timeout=timeout)
+        timeout_us = self.staging_timeout_us
+        return reconcile(
+            desired_cluster, observed_cluster, self.clock.now(), staging_timeout=timeout_us
+        )
 
     def _observe(
-        self, stored: Sequence[StoredResource], deployments: Sequence[Deployment]
+        self, stored_deployments: Sequence[StoredResource], deployments: Sequence[Deployment]
     ) -> ObservedCluster:
-        previous = load_state(self.state_file) or DesiredState(generation=0)
-        splits = {split.model: split for split in previous.splits}
+        previous_state = load_state(self.state_file) or DesiredState(generation=0)
+        splits = {split.model: split for split in previous_state.splits}
         return ObservedCluster(
-            progress={s.resource.name: progress_from_status(s.status) for s in stored},
-            targets={each.name: self._resolve_target(each) for each in deployments},
+            progress={s.resource.name: progress_from_status(s.status) for s in stored_deployments},
+            targets={
+                deployment.name: self._resolve_target(deployment) for deployment in deployments
+            },
             pushed=tuple(
-                ServedModelVersion(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
-                for m in previous.models
+                ServedModelVersion(
+                    model.name,
+                    model.version,
+                    model.digest,
+                    model.tier,
+                    model.arm,
+                    splits.get(model.name),
+                )
+                for model in previous_state.models
             ),
             pushed_services=services_digest(
-                previous.services, previous.policies, previous.projects
+                previous_state.services, previous_state.policies, previous_state.projects
             ),
-            generation=previous.generation,
+            generation=previous_state.generation,
             replicas=self.world.replicas(),
             actors=self.world.actors(),
             crowded=self.world.crowded(),
@@ -229,12 +246,14 @@ class ControlPlane:
 
     def _definitions(self) -> tuple[Library, ServicePlans]:
         """Returns the feature library and service plans, cached until the catalog changes."""
-        stored = self.catalog.list(*DEFINITIONS)
-        key = tuple((s.resource.address, s.version) for s in stored)
+        stored_definitions = self.catalog.list(*DEFINITIONS)
+        key = tuple((s.resource.address, s.version) for s in stored_definitions)
         is_cached = self._definitions_cache is not None and self._definitions_cache[0] == key
         if not is_cached or self._definitions_cache is None:
-            replaced = self.catalog.replaced("FeatureView")
-            library = self.fill_schemas(build_library((s.resource for s in stored), replaced))
+            replaced_views = self.catalog.replaced("FeatureView")
+            library = self.fill_schemas(
+                build_library((s.resource for s in stored_definitions), replaced_views)
+            )
             plans = tuple(_resolve_plans(library))
             lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
@@ -273,18 +292,20 @@ class ControlPlane:
         if progress.target == candidate and is_waiting:  # not superseded or aborted
             self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
 
-    def _validate_version(self, stored: StoredResource, candidate: Candidate) -> ValidationVerdict:
+    def _validate_version(
+        self, deployment: StoredResource, candidate: Candidate
+    ) -> ValidationVerdict:
         """Runs the gates and package validation for a deployment's candidate version."""
-        spec = DeploymentSpec.model_validate(stored.resource.spec)
+        spec = DeploymentSpec.model_validate(deployment.resource.spec)
         verdict = self._check_training_gates(spec, candidate)
         if not verdict.refused:
-            verdict = self._check_consistency(spec, progress_from_status(stored.status).serving)
+            verdict = self._check_consistency(spec, progress_from_status(deployment.status).serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if verdict.answers and spec.fallback.constant is not None:
-            what = f"the model predicts {verdict.answers}, but its fallback is a constant"
+            message = f"the model predicts {verdict.answers}, but its fallback is a constant"
             return ValidationVerdict(
-                what, "Use a fallback model with the same output type.", again=True
+                message, "Use a fallback model with the same output type.", again=True
             )
         return verdict
 
@@ -309,43 +330,47 @@ class ControlPlane:
         return ValidationVerdict(f"blocked by a training gate: {reason}", hint)
 
     def _check_consistency(
-        self, spec: DeploymentSpec, serving: Candidate | None
+        self, spec: DeploymentSpec, current_version: Candidate | None
     ) -> ValidationVerdict:
         """Runs the consistency gate on the feature services used by the current version.
 
         The gate is skipped if the deployment is not serving a version yet.
         """
         max_age = spec.checked_within
-        if max_age is None or serving is None:
+        if max_age is None or current_version is None:
             return ValidationVerdict()
-        digest = serving.digest.partition("/")[0]
+        digest = current_version.digest.partition("/")[0]
         services = {version.service for version in self.gallery.search(having("digest", digest))}
         verdicts = (self.gate(service, max_age) for service in sorted(services))
         return next((verdict for verdict in verdicts if verdict.refused), ValidationVerdict())
 
     def _push(self, action: Push) -> None:
-        previous = load_state(self.state_file) or DesiredState(generation=0)
+        previous_state = load_state(self.state_file) or DesiredState(generation=0)
         _, services = self._definitions()
         # Replicas find a package at its path, or fetch it by its digest.
-        by_digest = {
+        models_by_digest = {
             model.digest: model
-            for model in previous.models
+            for model in previous_state.models
             if (not model.path if self.fetched else model.path and Path(model.path).exists())
         }
         models = tuple(
-            self._build_desired_model(served, by_digest.get(served.digest))
-            for served in action.models
+            self._build_desired_model(served_model, models_by_digest.get(served_model.digest))
+            for served_model in action.models
         )
-        splits = tuple(served.split for served in action.models if served.split is not None)
-        digest = services_digest(previous.services, previous.policies, previous.projects)
-        is_unchanged = (previous.models, previous.splits, digest) == (
+        splits = tuple(
+            served_model.split for served_model in action.models if served_model.split is not None
+        )
+        digest = services_digest(
+            previous_state.services, previous_state.policies, previous_state.projects
+        )
+        is_unchanged = (previous_state.models, previous_state.splits, digest) == (
             models,
             splits,
             action.services,
         )
-        generation, policies = previous.generation + 1, self._policies(action.models)
+        generation, policies = previous_state.generation + 1, self._policies(action.models)
         new_state = DesiredState(models, services, generation, policies, splits, self._projects())
-        state = previous if is_unchanged else new_state
+        state = previous_state if is_unchanged else new_state
         # Saved before the push, so that a replica that starts now reads the new state.
         save_state(self.state_file, state)
         try:
@@ -367,27 +392,29 @@ class ControlPlane:
 
     def _policies(self, models: Iterable[ServedModelVersion]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
-        stored = [each for kind in kinds for each in self.catalog.list(kind)]
-        resources = [each.resource for each in stored]
-        stalled_models = served_models(each.resource for each in stored if _is_stalled(each))
+        stored_resources = [each for kind in kinds for each in self.catalog.list(kind)]
+        resources = [each.resource for each in stored_resources]
+        stalled_models = served_models(
+            each.resource for each in stored_resources if _is_stalled(each)
+        )
         pending_models = stalled_models.keys() - {each.model for each in models}
         return (*serving_policies(resources, pending_models), *chain_policies(resources))
 
     def _build_desired_model(
-        self, served: ServedModelVersion, previous: DesiredModel | None
+        self, served_model: ServedModelVersion, old_model: DesiredModel | None
     ) -> DesiredModel:
-        """Builds a model's desired state, reusing the package path and size from ``previous``."""
-        digest, path = served.digest, previous.path if previous else ""
-        if previous is None and not self.fetched:
+        """Builds a model's desired state, reusing the package path and size from ``old_model``."""
+        digest, path = served_model.digest, old_model.path if old_model else ""
+        if old_model is None and not self.fetched:
             path = str(self.artifacts.path(digest))
         return DesiredModel(
-            served.model,
-            served.version,
+            served_model.model,
+            served_model.version,
             path,
             digest,
-            served.arm,
-            bytes=previous.bytes if previous else self._memory_bytes(digest),
-            tier=served.tier,
+            served_model.arm,
+            bytes=old_model.bytes if old_model else self._memory_bytes(digest),
+            tier=served_model.tier,
         )
 
 
@@ -401,28 +428,30 @@ def services_digest(
     return hashlib.sha256(canonical(content)).hexdigest()[:16]
 
 
-def _is_stalled(stored: StoredResource) -> bool:
+def _is_stalled(stored_resource: StoredResource) -> bool:
     """Returns whether a deployment has no version, or its version did not pass validation.
 
     A deployment that is still validating is not stalled, since it is about to be pushed.
     """
-    status = stored.status
+    status = stored_resource.status
     return status.phase == PENDING or bool((status.detail.get("verdict") or {}).get("refused"))
 
 
 def _parse_deployment(
-    stored: StoredResource, projects: Mapping[str, ProjectSpec], is_budget_spent: BudgetCheck
+    stored_resource: StoredResource,
+    projects: Mapping[str, ProjectSpec],
+    is_budget_spent: BudgetCheck,
 ) -> Deployment:
-    spec = DeploymentSpec.model_validate(stored.resource.spec)
-    project = projects[stored.resource.project]
-    is_waiting = spec.rollout is not None and stored.status.phase == VALIDATING
+    spec = DeploymentSpec.model_validate(stored_resource.resource.spec)
+    project = projects[stored_resource.resource.project]
+    is_waiting = spec.rollout is not None and stored_resource.status.phase == VALIDATING
     may_freeze = is_waiting and project.tier in FROZEN_TIERS
     return Deployment(
-        stored.resource.name,
+        stored_resource.resource.name,
         spec.served_as,
         spec.family,
         spec.reference,
-        stored.generation,
+        stored_resource.generation,
         project.tier,
         spec.part,
         spec.rollout,
@@ -434,7 +463,7 @@ def _parse_deployment(
 
 
 def desired_actors(
-    library: Library, caches: int, remote_nodes: Collection[str] = ()
+    library: Library, cache_count: int, remote_nodes: Collection[str] = ()
 ) -> frozenset[str]:
     """Returns the names of the prediction log, cache and stream actors that should run.
 
@@ -443,7 +472,7 @@ def desired_actors(
     names = [name for source in library.sources() for name in stream_actors(source)]
     names += [EVENTS] if names else []
     log_writers = [PREDICTIONS, *(f"{PREDICTIONS}:{node}" for node in remote_nodes)]
-    return frozenset([*log_writers, *names, *cache_actors(caches)])
+    return frozenset([*log_writers, *names, *cache_actors(cache_count)])
 
 
 def _resolve_plans(library: Library) -> list[dict[str, Any]]:

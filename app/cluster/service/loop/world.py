@@ -91,8 +91,10 @@ class MemoryDedicatedReplicas(DedicatedReplicaManager):
     def there(self) -> Mapping[str, DedicatedAppStatus]:
         is_up = self.state == "RUNNING"
         return {
-            model: DedicatedAppStatus(self.state, int(is_up), stage == ReplicaStage.ASKED, needs)
-            for model, (stage, needs) in self._stages.items()
+            model: DedicatedAppStatus(
+                self.state, int(is_up), stage == ReplicaStage.ASKED, resources
+            )
+            for model, (stage, resources) in self._stages.items()
         }
 
     def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
@@ -137,15 +139,17 @@ class MemoryClusterRuntime(ClusterRuntime):
             raise Unavailable("Serve is not responding")
         self.pushes.append(state)
         for replica in self._held:
-            slots = {}
+            reports = {}
             for model in state.models:
-                old = replica.get(model.name, ReplicaModelReport(None, "", False))
-                slot = ReplicaModelReport(model.version, model.digest, True)
+                old_report = replica.get(model.name, ReplicaModelReport(None, "", False))
+                report = ReplicaModelReport(model.version, model.digest, True)
                 if reason := self.unloadable.get(model.digest, ""):
-                    slot = ReplicaModelReport(old.version, old.digest, False, reason)
-                slots[model.name] = replace(slot, generation=state.generation)
+                    report = ReplicaModelReport(
+                        old_report.version, old_report.digest, False, reason
+                    )
+                reports[model.name] = replace(report, generation=state.generation)
             replica.clear()
-            replica.update(slots)
+            replica.update(reports)
 
     def forget(self) -> None:
         """Simulates a restart of all replicas by clearing their loaded models."""
