@@ -114,7 +114,7 @@ def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
 @operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")
 def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
     """Creates a gateway API key. Its secret is returned only once."""
-    expires = platform.clock.now() + request.days * DAY if request.days else 0
+    expires_at = platform.clock.now() + request.days * DAY if request.days else 0
     secret = _key_file(platform).create(
         request.name,
         project=request.project,
@@ -124,7 +124,7 @@ def create_llm_key(platform: Platform, request: NewLlmKey) -> CreatedLlmKey:
         usd_per_month=request.usd_per_month,
         requests_per_minute=request.requests_per_minute,
         tokens_per_minute=request.tokens_per_minute,
-        expires_at=expires,
+        expires_at=expires_at,
     )
     return {"name": request.name, "key": secret}
 
@@ -141,13 +141,13 @@ def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
     """Lists stored prompts, each with its latest version and evaluation score."""
     from tondo.app.llm.service.assembly import open_prompts, open_runs
 
-    store, runs = open_prompts(platform), open_runs(platform)
+    store, run_store = open_prompts(platform), open_runs(platform)
     rows: list[ListedPrompt] = []
     for name in store.names():
         if (project := project_of(name)) and not who.may(Role.VIEWER, project):
             continue
         template = store.get(name, store.versions(name)[-1])
-        scores = [run.mean for run in runs.runs(name) if run.version == template.version]
+        scores = [run.mean for run in run_store.runs(name) if run.version == template.version]
         rows.append(
             {
                 "name": name,
@@ -208,17 +208,17 @@ def promote_prompt(
     return {"promoted": template.label, "label": request.label}
 
 
-def resolve_prompt(platform: Platform, who: Identity, reference: str) -> PromptTemplate:
+def resolve_prompt(platform: Platform, caller: Identity, reference: str) -> PromptTemplate:
     """Looks up a prompt by ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``, or raises NotFound."""
     from tondo.app.llm.service.assembly import open_prompts
 
     name, _, version = reference.replace(ESCAPED_SLASH, "/").partition("@")
     project = project_of(name)
-    if not who.may(Role.VIEWER, project or EVERYWHERE):
-        project = scope_to_caller(platform, who).project
+    if not caller.may(Role.VIEWER, project or EVERYWHERE):
+        project = scope_to_caller(platform, caller).project
     with _reraise_as(NotFound):
-        number = int(version) if version.isdecimal() else version
-        return open_prompts(platform).get(name, number, project)
+        version_or_label = int(version) if version.isdecimal() else version
+        return open_prompts(platform).get(name, version_or_label, project)
 
 
 @contextmanager

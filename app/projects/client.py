@@ -73,16 +73,16 @@ class ProjectMethods(OperationClient):
 
     def change(self, *paths: str | Path) -> PendingChange:
         """Plans changes from project directories or files. Call ``apply()`` on the result."""
-        folders = " ".join(path.resolve().name for path in project_paths(paths))
-        with self._audit_failure("Platform", "resources", "apply", folders):
+        folder_names = " ".join(path.resolve().name for path in project_paths(paths))
+        with self._audit_failure("Platform", "resources", "apply", folder_names):
             body, warnings = self._build_apply_request(paths)
-            planned = self._do(operations.plan, wanted=body)
+            change_set = self._do(operations.plan, wanted=body)
 
         def apply(position: int, reason: str) -> ChangeSet:
             request = {**body, "plannedAt": position, "reason": reason}
             return _with_warnings(self._do(operations.apply, wanted=request), warnings)
 
-        return PendingChange(_with_warnings(planned, warnings), apply)
+        return PendingChange(_with_warnings(change_set, warnings), apply)
 
     def undo(
         self,
@@ -107,8 +107,8 @@ class ProjectMethods(OperationClient):
 
     def _build_apply_request(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
-        resources, whole, warnings = self._load(paths)
-        return {"resources": self._encode(resources), "whole": whole}, warnings
+        resources, full_projects, warnings = self._load(paths)
+        return {"resources": self._encode(resources), "whole": full_projects}, warnings
 
 
 def _with_warnings(changes: Changes, warnings: Sequence[str]) -> Changes:

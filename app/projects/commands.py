@@ -117,8 +117,8 @@ def undo(
         message = f"{kind}/{name} already matches generation {generation}"
         show_one(preview, output, lambda: message)
         return
-    show = say if output is Output.table else note
-    show(format_diff(preview["fields"], preview["warnings"]))
+    print_message = say if output is Output.table else note
+    print_message(format_diff(preview["fields"], preview["warnings"]))
     if not yes:
         confirm(f"Restore generation {generation}?")
     result = current_client().undo(kind, name, generation, reason)
@@ -155,8 +155,8 @@ def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str
 
 
 def _format_heading(change: ResourceAction) -> str:
-    mark, label = _ACTION_SYMBOLS[change["action"]], _ACTION_LABELS[change["action"]]
-    return f"{mark} {change['kind']}/{change['name']}  {label}"
+    symbol, label = _ACTION_SYMBOLS[change["action"]], _ACTION_LABELS[change["action"]]
+    return f"{symbol} {change['kind']}/{change['name']}  {label}"
 
 
 _COUNT_LABELS = {

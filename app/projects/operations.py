@@ -120,36 +120,34 @@ def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
 def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
     """Lists the feature definitions visible to the caller, including replaced view versions."""
     with platform.catalog() as catalog:
-        current = [stored.resource for stored in catalog.list(*DEFINITIONS)]
-        replaced = catalog.replaced("FeatureView")
+        current_definitions = [stored.resource for stored in catalog.list(*DEFINITIONS)]
+        replaced_views = catalog.replaced("FeatureView")
         visibility = Visibility(who, catalog.resources("Project"))
     return [
         to_resource_document(StoredResource(resource, 0, 0, 0, 0))
-        for resource in (*replaced, *current)
+        for resource in (*replaced_views, *current_definitions)
         if visibility.includes(resource)
     ]
 
 
-def _parse_resources(platform: Platform, who: Identity, request: Wanted) -> list[Resource]:
+def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> list[Resource]:
     """Parses and validates the requested resources, attaching any known local source paths.
 
     A plan reveals nothing about projects that the caller cannot access.
     """
-    resources = resolve_resources(platform, who, request.resources)
+    resources = resolve_resources(platform, caller, request.resources)
     _require_project_resources(request.whole, resources)
     check(platform, resources)
     return resources
 
 
-def _as_caller(platform: Platform, who: Identity) -> Platform:
+def _as_caller(platform: Platform, caller: Identity) -> Platform:
     """Returns the platform with the caller's identity, so plans omit hidden resources."""
-    return replace(platform, identity=who)
+    return replace(platform, identity=caller)
 
 
-def _require_project_resources(
-    complete_projects: Sequence[str], resources: Sequence[Resource]
-) -> None:
-    for project in complete_projects:
+def _require_project_resources(full_projects: Sequence[str], resources: Sequence[Resource]) -> None:
+    for project in full_projects:
         if not any(each.address == f"Project/{project}" for each in resources):
             raise BadInput(
                 f"project {project} is listed in the `whole` field but has no Project resource",
@@ -157,8 +155,8 @@ def _require_project_resources(
             )
 
 
-def _redact_warnings(who: Identity, result: Changes) -> Changes:
+def _redact_warnings(caller: Identity, result: Changes) -> Changes:
     """Strips name suggestions from warnings unless the caller can view all projects."""
-    if who.may(Role.VIEWER, EVERYWHERE):
+    if caller.may(Role.VIEWER, EVERYWHERE):
         return result
     return {**result, "warnings": [strip_suggestions(warning) for warning in result["warnings"]]}

@@ -53,14 +53,16 @@ def record(definition: Any) -> None:
     while frames[0].f_globals is vars(dataclasses):
         frame = frames.pop(0)
         original = frame.f_locals[frame.f_code.co_varnames[0]]  # the first argument of replace()
-    module = next((frame for frame in frames if frame.f_code.co_name == "<module>"), frames[-1])
+    module_frame = next(
+        (frame for frame in frames if frame.f_code.co_name == "<module>"), frames[-1]
+    )
     creations.append(
         Creation(
             definition,
-            file=Path(module.f_globals.get("__file__") or ""),
-            line=module.f_lineno,
+            file=Path(module_frame.f_globals.get("__file__") or ""),
+            line=module_frame.f_lineno,
             original=original,
-            is_original_bound=any(value is original for value in module.f_globals.values()),
+            is_original_bound=any(value is original for value in module_frame.f_globals.values()),
             is_internal=Path(frames[0].f_code.co_filename).is_relative_to(_FEATURES_DIR),
         )
     )

@@ -16,9 +16,9 @@ ALWAYS = -8_520_336_000_000_000
 _FACT_AGGREGATIONS = ("first", "last")
 
 
-def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
+def with_times(rows: pa.Table, valid_from: int, now: int) -> pa.Table:
     """Returns the rows with their valid-from and arrival columns set. Both times are in µs."""
-    for name, time in ((VALID_FROM_COLUMN, since), (ARRIVAL_COLUMN, now + 1)):
+    for name, time in ((VALID_FROM_COLUMN, valid_from), (ARRIVAL_COLUMN, now + 1)):
         column = pa.repeat(pa.scalar(time, pa.timestamp("us", tz="UTC")), rows.num_rows)
         rows = rows.set_column(rows.column_names.index(name), name, column)
     return rows

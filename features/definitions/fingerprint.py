@@ -39,9 +39,18 @@ def covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
 
 
 def _plan_signature(plan: ServicePlan) -> set[tuple[Any, ...]]:
-    stored = {(part.role, part.view.fingerprint, part.key_columns) for part in plan.views}
-    computed = {(part.view.name, part.view.fingerprint) for part in plan.requests}
-    return {*stored, *computed, *((output.column, output.dtype) for output in plan.outputs)}
+    feature_views = {
+        (view_plan.role, view_plan.view.fingerprint, view_plan.key_columns)
+        for view_plan in plan.views
+    }
+    request_views = {
+        (view_plan.view.name, view_plan.view.fingerprint) for view_plan in plan.requests
+    }
+    return {
+        *feature_views,
+        *request_views,
+        *((output.column, output.dtype) for output in plan.outputs),
+    }
 
 
 def fingerprint_data(definition: Any) -> Any:
@@ -57,8 +66,8 @@ def fingerprint_data(definition: Any) -> Any:
     if isinstance(definition, FeatureView):
         data["source"] = _source_data(definition)
     if isinstance(definition, ServicePlan):
-        for part, plan in zip(data["views"], definition.views, strict=True):
-            part["view"] = fingerprint_data(plan.view)
+        for view_data, plan in zip(data["views"], definition.views, strict=True):
+            view_data["view"] = fingerprint_data(plan.view)
     return data
 
 
@@ -77,8 +86,8 @@ def strip_metadata(data: Any) -> Any:
 
 def _source_data(view: FeatureView) -> Any:
     source: Source = view.source
-    ignored = _LAYOUT_FIELDS | _FORMAT_FIELDS if source.at is None else _LAYOUT_FIELDS
-    data = {k: v for k, v in strip_metadata(to_data(source)).items() if k not in ignored}
+    ignored_fields = _LAYOUT_FIELDS | _FORMAT_FIELDS if source.at is None else _LAYOUT_FIELDS
+    data = {k: v for k, v in strip_metadata(to_data(source)).items() if k not in ignored_fields}
     if source.before_image is None:
         del data["before_image"]  # keeps the fingerprints from before this field existed
     used_columns = set(view.columns_read())
@@ -86,8 +95,8 @@ def _source_data(view: FeatureView) -> Any:
         data["schema"] = sorted(
             [n, dtype] for n, dtype in source.schema.items() if n in used_columns
         )
-    if data.pop("joins", None) and (joined := _join_data(source, used_columns)):
-        data["joins"] = joined
+    if data.pop("joins", None) and (join_data := _join_data(source, used_columns)):
+        data["joins"] = join_data
     return data
 
 
@@ -97,6 +106,6 @@ def _join_data(source: Source, used_columns: set[str]) -> list[Any]:
     for join in source.joined_views:
         features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]
         if features:
-            part = fingerprint_data(with_features(join.view, features))
-            joins.append([join.role, list(join.key_columns), part])
+            view_data = fingerprint_data(with_features(join.view, features))
+            joins.append([join.role, list(join.key_columns), view_data])
     return joins

@@ -17,10 +17,10 @@ from tondo.features.values.naming import did_you_mean, short_name
 from tondo.features.values.windows import hop_of
 
 
-def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, ...]:
+def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[ViewRole, ...]:
     """Validates ``joins=`` and returns its views as roles. Raises DefinitionError.
 
-    ``keep`` is the source's retention period (µs).
+    ``retention`` is the source's retention period (µs).
     """
     context = f"source {source!r}"
     check_type(context, "joins", joins, Sequence)
@@ -45,7 +45,7 @@ def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole,
                 f"{context}: cannot join view {join.view.name!r}: nested joins are not supported",
                 "Join a view whose source has no joins=.",
             )
-        if not _has_enough_retention(join.view, keep):
+        if not _has_enough_retention(join.view, retention):
             raise DefinitionError(
                 f"{context}: joined source {join.view.source.name!r} does not retain events long "
                 "enough for this source's oldest rows",
@@ -55,13 +55,13 @@ def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole,
     return tuple(roles)
 
 
-def _has_enough_retention(view: FeatureView, keep: int | None) -> bool:
-    """Whether the view's source retains enough events to join rows up to ``keep`` µs old."""
+def _has_enough_retention(view: FeatureView, retention: int | None) -> bool:
+    """Whether the view's source retains enough events to join rows up to ``retention`` µs old."""
     if view.source.keep is None:
         return True
     windows = [each.window for each in view.aggregations.values() if each.window is not None]
     lookback = max((window + hop_of(window, view.hop) for window in windows), default=0)
-    return keep is not None and keep + lookback <= view.source.keep
+    return retention is not None and retention + lookback <= view.source.keep
 
 
 def joined_types(joins: Sequence[ViewRole]) -> dict[str, DType]:
@@ -84,13 +84,13 @@ def check_keys(source: Source, columns: Mapping[str, DType]) -> None:
     context = f"source {source.name!r}"
     for join in source.joined_views:
         for column, dtype in zip(join.key_columns, join.view.entity.types, strict=True):
-            actual = columns.get(column)
-            if actual != dtype:
+            actual_type = columns.get(column)
+            if actual_type != dtype:
                 hint = did_you_mean(column, columns, "columns")
                 raise DefinitionError(
                     f"{context}: joining view {join.view.name!r} requires column "
-                    f"{column}: {dtype}, but the source has {actual or 'no such column'}",
-                    hint if actual is None else "Use the type that the entity declares.",
+                    f"{column}: {dtype}, but the source has {actual_type or 'no such column'}",
+                    hint if actual_type is None else "Use the type that the entity declares.",
                 )
     for name in source.joined:
         if name in columns:
@@ -122,8 +122,10 @@ def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
 
 def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
     """Returns a copy of the view with only these features and their dependencies."""
-    needed = with_dependencies(features, view.derived, view.evaluation_order())
-    return replace(view, features={n: f for n, f in view.features.items() if n in needed})
+    required_features = with_dependencies(features, view.derived, view.evaluation_order())
+    return replace(
+        view, features={n: f for n, f in view.features.items() if n in required_features}
+    )
 
 
 def upstream_sources(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:

@@ -65,8 +65,10 @@ class Library:
             self.add(*_dependencies(definition))
             self._check_view_name_clash(definition)
             kind, name = type(definition), definition.name
-            existing = self._definitions.setdefault((kind, name), definition)
-            if existing is not definition and not _is_equivalent(existing, definition):
+            existing_definition = self._definitions.setdefault((kind, name), definition)
+            if existing_definition is not definition and not _is_equivalent(
+                existing_definition, definition
+            ):
                 raise DefinitionError(
                     f"{_KINDS[kind][0]} {name!r} has two conflicting definitions",
                     "Rename one of them.",
@@ -130,10 +132,12 @@ class Library:
         """
         sources = {source.name: source for source in self.sources()}
         views = (_rebind_source(view, sources.get(view.source.name)) for view in self._earlier)
-        earlier = {(view.name, view.fingerprint): view for view in views if view is not None}
-        names = {name for name, _ in earlier}
-        current = {(view.name, view.fingerprint) for view in self.views() if view.name in names}
-        return [view for version, view in earlier.items() if version not in current]
+        previous_views = {(view.name, view.fingerprint): view for view in views if view is not None}
+        names = {name for name, _ in previous_views}
+        current_versions = {
+            (view.name, view.fingerprint) for view in self.views() if view.name in names
+        }
+        return [view for version, view in previous_views.items() if version not in current_versions]
 
     def _get(self, kind: type[Kind], name: str) -> Kind:
         definition = self._definitions.get((kind, name))
@@ -179,9 +183,9 @@ class Library:
             view = self._definitions.get((kind, name))
             if isinstance(view, (FeatureView, RequestView)):
                 return view
-        for earlier in self._earlier if "/" in name else ():
-            if earlier.name == name:
-                return earlier
+        for previous_view in self._earlier if "/" in name else ():
+            if previous_view.name == name:
+                return previous_view
         names = [each.name for kind in (self.views(), self.request_views()) for each in kind]
         raise NotFound(f"view {name!r} not found", did_you_mean(name, names, "views"))
 
@@ -250,8 +254,8 @@ def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) ->
             definition = replace(
                 definition, joins=[_with_schema(join, schemas) for join in definition.joins]
             )
-        is_missing = definition.schema is None and definition.name in schemas
-        return definition.with_schema(schemas[definition.name]) if is_missing else definition
+        needs_schema = definition.schema is None and definition.name in schemas
+        return definition.with_schema(schemas[definition.name]) if needs_schema else definition
     if isinstance(definition, FeatureView):
         source = _with_schema(definition.source, schemas)
         return definition if source is definition.source else replace(definition, source=source)
@@ -274,10 +278,10 @@ def _rebind_source(view: FeatureView, source: Definition | None) -> FeatureView 
     try:
         if view.source.schema is None and source.schema is not None:
             view = replace(view, source=view.source.with_schema(source.schema))
-        rebound = replace(view, source=replace(source, joins=view.source.joins))
+        rebound_view = replace(view, source=replace(source, joins=view.source.joins))
     except DefinitionError:
         return None
-    return rebound if rebound.fingerprint == view.fingerprint else None
+    return rebound_view if rebound_view.fingerprint == view.fingerprint else None
 
 
 def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:

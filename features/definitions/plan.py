@@ -57,10 +57,12 @@ class ViewPlan(ByValue):
     ) -> ViewPlan:
         """Builds the plan for these features of a view, including their dependencies."""
         order = view.evaluation_order()
-        needed = with_dependencies(features, view.derived, order)
-        aggregations = {n: a for n, a in view.aggregations.items() if n in needed}
-        derived = tuple((name, view.derived[name]) for name in order if name in needed)
-        return cls(role, view, key_columns, features, aggregations, derived, view.dtypes())
+        required_features = with_dependencies(features, view.derived, order)
+        aggregations = {n: a for n, a in view.aggregations.items() if n in required_features}
+        derived_features = tuple(
+            (name, view.derived[name]) for name in order if name in required_features
+        )
+        return cls(role, view, key_columns, features, aggregations, derived_features, view.dtypes())
 
     @property
     def schema(self) -> dict[str, DType]:
@@ -135,35 +137,37 @@ class ServicePlan(Computed):
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     """Returns a plan with only the given output columns. Its required inputs are unchanged."""
     outputs = tuple(output for output in plan.outputs if output.column in columns)
-    needed = {output.ref for output in outputs}
-    requests: list[RequestPlan] = []
+    required_refs = {output.ref for output in outputs}
+    request_plans: list[RequestPlan] = []
     for request in reversed(plan.requests):  # each may read features of earlier ones
-        requests.insert(0, _prune_request(request, needed))
-        needed |= {used for _, expr in requests[0].derived for used in read_features(expr)}
-    views = [_prune_view(view, needed) for view in plan.views]
-    used = tuple(view for view in views if view.features)
-    keys = {name for view in used for name in view.key_columns}
+        request_plans.insert(0, _prune_request(request, required_refs))
+        required_refs |= {
+            dependency for _, expr in request_plans[0].derived for dependency in read_features(expr)
+        }
+    views = [_prune_view(view, required_refs) for view in plan.views]
+    dependency = tuple(view for view in views if view.features)
+    keys = {name for view in dependency for name in view.key_columns}
     return replace(
         plan,
-        views=used,
-        requests=tuple(requests),
+        views=dependency,
+        requests=tuple(request_plans),
         outputs=outputs,
-        defaults=FrozenMap({ref: v for ref, v in plan.defaults.items() if ref in needed}),
+        defaults=FrozenMap({ref: v for ref, v in plan.defaults.items() if ref in required_refs}),
         unread=FrozenMap({n: dtype for n, dtype in plan.key_columns.items() if n not in keys}),
     )
 
 
-def _prune_view(plan: ViewPlan, needed: Collection[str]) -> ViewPlan:
-    features = tuple(name for name in plan.features if f"{plan.role}:{name}" in needed)
+def _prune_view(plan: ViewPlan, required_refs: Collection[str]) -> ViewPlan:
+    features = tuple(name for name in plan.features if f"{plan.role}:{name}" in required_refs)
     return ViewPlan.of(plan.role, plan.view, plan.key_columns, features)
 
 
-def _prune_request(plan: RequestPlan, needed: Collection[str]) -> RequestPlan:
-    features = tuple(name for name in plan.features if f"{plan.view.name}:{name}" in needed)
-    derived = dict(plan.derived)
-    required = with_dependencies(features, derived, tuple(derived))
+def _prune_request(plan: RequestPlan, required_refs: Collection[str]) -> RequestPlan:
+    features = tuple(name for name in plan.features if f"{plan.view.name}:{name}" in required_refs)
+    expressions = dict(plan.derived)
+    required_features = with_dependencies(features, expressions, tuple(expressions))
     return replace(
         plan,
         features=features,
-        derived=tuple((name, expr) for name, expr in plan.derived if name in required),
+        derived=tuple((name, expr) for name, expr in plan.derived if name in required_features),
     )

@@ -58,14 +58,14 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     """Builds a service's plan. All of its sources must have a schema."""
     members = ServiceMembers(library, service)
     views = tuple(members.view_plans())
-    requests = _build_request_plans(members, views)
-    _check_columns(service.name, views, requests)
-    dtypes = _all_dtypes(views, requests)
+    request_plans = _build_request_plans(members, views)
+    _check_columns(service.name, views, request_plans)
+    dtypes = _all_dtypes(views, request_plans)
     defaults = _validate_defaults(service, dtypes)
     return ServicePlan(
         name=service.name,
         views=views,
-        requests=requests,
+        requests=request_plans,
         outputs=tuple(
             OutputFeature(
                 column=f"{role}__{name}",
@@ -106,13 +106,13 @@ class ServiceMembers:
         self._follow_references()
 
     def _add(self, role: str, member: Member) -> Member:
-        existing = self.by_role.setdefault(role, member)
-        if existing != member:
+        existing_member = self.by_role.setdefault(role, member)
+        if existing_member != member:
             raise DefinitionError(
                 f"{self._context}: name {role!r} is used by two different views",
                 "Use as_() to assign a different role to one of them.",
             )
-        return existing
+        return existing_member
 
     def _add_outputs(self, member: ServiceMember) -> None:
         if isinstance(member, str):
@@ -140,16 +140,16 @@ class ServiceMembers:
 
     def _find(self, address: str) -> tuple[str, Member]:
         """Looks up the role and view for ``name`` or ``name@fingerprint``."""
-        name, _, pin = address.partition("@")
+        name, _, fingerprint = address.partition("@")
         role = short_name(name)
         member = self.by_role.get(role)
-        if member is None or (role != name and not pin):
+        if member is None or (role != name and not fingerprint):
             library = self._library
-            version = library.meaning(name, pin) if pin else library.any_view(name)
+            version = library.meaning(name, fingerprint) if fingerprint else library.any_view(name)
             member = self._add(*_with_role(version))
         view = member.view if isinstance(member, ViewRole) else member
-        if pin and not matches_fingerprint(view, pin):
-            self._library.meaning(view.name, pin)
+        if fingerprint and not matches_fingerprint(view, fingerprint):
+            self._library.meaning(view.name, fingerprint)
             raise DefinitionError(
                 f"{self._context}: {name!r} refers to both {name}@{view.fingerprint} and {address}",
                 f"Give the current version another role: {name}.as_('…').",
@@ -158,13 +158,15 @@ class ServiceMembers:
 
     def _follow_references(self) -> None:
         """Adds the features that request views read; they are computed, but not returned."""
-        pending = [(role, name) for role, features in self.outputs.items() for name in features]
-        seen = set(pending)
-        while pending:
-            for ref in self._dependencies(*pending.pop()):
-                if ref not in seen:
-                    seen.add(ref)
-                    pending.append(ref)
+        pending_refs = [
+            (role, name) for role, features in self.outputs.items() for name in features
+        ]
+        seen_refs = set(pending_refs)
+        while pending_refs:
+            for ref in self._dependencies(*pending_refs.pop()):
+                if ref not in seen_refs:
+                    seen_refs.add(ref)
+                    pending_refs.append(ref)
 
     def _dependencies(self, role: str, feature: str) -> Iterator[tuple[str, str]]:
         member = self.by_role[role]
@@ -178,12 +180,12 @@ class ServiceMembers:
         if not colon:
             return role, ref
         try:
-            other, member = self._find(address)
-            self._check_feature(other, member, name)
+            target_role, member = self._find(address)
+            self._check_feature(target_role, member, name)
         except NotFound as error:
             raise DefinitionError(f"{role}:{feature}: {error.what}", error.hint) from None
-        self.needed.setdefault(other, {})[name] = None
-        return other, name
+        self.needed.setdefault(target_role, {})[name] = None
+        return target_role, name
 
     def view_plans(self) -> Iterator[ViewPlan]:
         """Yields a plan for each feature view, in declaration order."""
@@ -194,15 +196,17 @@ class ServiceMembers:
 
     def request_views(self) -> dict[str, RequestView]:
         """Returns the request views in dependency order. Raises DefinitionError for a cycle."""
-        order: dict[str, RequestView] = {}
+        ordered_views: dict[str, RequestView] = {}
         for role, member in self.by_role.items():
             if isinstance(member, RequestView) and role in self.needed:
-                self._visit(role, (), order)
-        return order
+                self._visit(role, (), ordered_views)
+        return ordered_views
 
-    def _visit(self, role: str, path: tuple[str, ...], order: dict[str, RequestView]) -> None:
+    def _visit(
+        self, role: str, path: tuple[str, ...], ordered_views: dict[str, RequestView]
+    ) -> None:
         member = self.by_role.get(role)
-        if role in order or not isinstance(member, RequestView):
+        if role in ordered_views or not isinstance(member, RequestView):
             return
         if role in path:
             raise DefinitionError(
@@ -211,8 +215,8 @@ class ServiceMembers:
             )
         for ref in chain(*map(read_features, member.features.values())):
             if ":" in ref:
-                self._visit(_role(ref), (*path, role), order)
-        order[role] = member
+                self._visit(_role(ref), (*path, role), ordered_views)
+        ordered_views[role] = member
 
     def sources_without_schema(self) -> list[str]:
         """Returns the names of sources whose schema is not known yet."""
@@ -239,9 +243,9 @@ def _build_request_plans(
 ) -> tuple[RequestPlan, ...]:
     schema = {f"@{p.role}:{name}": p.dtypes[name] for p in views for name in p.features}
     plans = []
-    requests = members.request_views()
-    quantities = _collect_quantities(views) if requests else {}
-    for role, view in requests.items():
+    request_views = members.request_views()
+    quantities = _collect_quantities(views) if request_views else {}
+    for role, view in request_views.items():
         features = tuple(members.needed[role])
         plan = _build_request_plan(
             _convert_view_units(view, features, quantities), features, schema
@@ -285,24 +289,31 @@ def _convert_view_units(
     Also adds the view's features to ``quantities``.
     """
     order = view.evaluation_order()
-    reads = {ref for expr in view.features.values() for ref in read_features(expr) if ":" in ref}
-    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in reads}
+    external_refs = {
+        ref for expr in view.features.values() for ref in read_features(expr) if ":" in ref
+    }
+    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
     units = Units(view.request, {r: quantities[n] for r, n in names.items() if n in quantities})
-    converted = units.convert_all(view.name, view.features, order)
+    converted_features = units.convert_all(view.name, view.features, order)
     quantities |= {f"{view.name}:{name}": units.features[name] for name in features}
-    if all(converted[name] is expr for name, expr in view.features.items()):
+    if all(converted_features[name] is expr for name, expr in view.features.items()):
         return view
-    return replace(view, features=converted)
+    return replace(view, features=converted_features)
 
 
 def _build_request_plan(
-    view: RequestView, features: tuple[str, ...], other_views: Mapping[str, DType]
+    view: RequestView, features: tuple[str, ...], external_dtypes: Mapping[str, DType]
 ) -> RequestPlan:
     order = view.evaluation_order()
-    needed = with_dependencies(features, view.features, order)
-    expressions = {n: _strip_fingerprints(view.features[n]) for n in order if n in needed}
-    reads = {name for e in expressions.values() for name in e.names() if ":" in name}
-    schema = {**view.request, **{n: dtype for n, dtype in other_views.items() if n in reads}}
+    required_features = with_dependencies(features, view.features, order)
+    expressions = {
+        n: _strip_fingerprints(view.features[n]) for n in order if n in required_features
+    }
+    external_refs = {name for e in expressions.values() for name in e.names() if ":" in name}
+    schema = {
+        **view.request,
+        **{n: dtype for n, dtype in external_dtypes.items() if n in external_refs},
+    }
     dtypes = infer_in_order(view.name, expressions, tuple(expressions), schema)
     schema |= {f"@{name}": dtype for name, dtype in dtypes.items()}
     return RequestPlan(view, features, tuple(expressions.items()), schema)
@@ -310,8 +321,8 @@ def _build_request_plan(
 
 def _strip_fingerprints(expr: Expr) -> Expr:
     """Replaces validated ``view@fingerprint:feature`` references with ``role:feature``."""
-    external = [ref for ref in read_features(expr) if ":" in ref]
-    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external}
+    external_refs = [ref for ref in read_features(expr) if ":" in ref]
+    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
     return rename_refs(expr, names) if any(a != b for a, b in names.items()) else expr
 
 
@@ -337,9 +348,11 @@ def _validate_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> 
 
 
 def _all_dtypes(views: Iterable[ViewPlan], requests: Iterable[RequestPlan]) -> dict[str, DType]:
-    stored = {f"{p.role}:{name}": dtype for p in views for name, dtype in p.dtypes.items()}
-    computed = {f"{p.view.name}:{n}": dtype for p in requests for n, dtype in p.dtypes.items()}
-    return stored | computed
+    view_dtypes = {f"{p.role}:{name}": dtype for p in views for name, dtype in p.dtypes.items()}
+    request_dtypes = {
+        f"{p.view.name}:{n}": dtype for p in requests for n, dtype in p.dtypes.items()
+    }
+    return view_dtypes | request_dtypes
 
 
 def _check_columns(

@@ -44,7 +44,7 @@ def to_data(obj: Any) -> Any:
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
     data = {name: _encode_field(name, value) for name, value in values.items()}
     return {"is": form.name} | {
-        n: part for n, part in data.items() if part or n not in _OPTIONAL_FIELDS
+        n: field_data for n, field_data in data.items() if field_data or n not in _OPTIONAL_FIELDS
     }
 
 
@@ -54,8 +54,15 @@ def from_data(data: Any) -> Any:
         return data
     try:
         form = _FORMS_BY_NAME[data["is"]]
-        parts = {name: data[name] for name in form.fields if name in data}  # old data lacks some
-        return form.make(**{name: _decode_field(name, part, form) for name, part in parts.items()})
+        field_values = {
+            name: data[name] for name in form.fields if name in data
+        }  # old data lacks some
+        return form.make(
+            **{
+                name: _decode_field(name, field_data, form)
+                for name, field_data in field_values.items()
+            }
+        )
     except (KeyError, TypeError) as error:
         raise DamagedData(f"cannot deserialize the stored definition: {error}") from error
 
@@ -70,9 +77,9 @@ def _encode_field(field: str, value: Any) -> Any:
         return _encode_scalar(value)
     if isinstance(value, Mapping):
         convert = _encode_scalar if field in _PLAIN_MAPS else to_data
-        return [[name, convert(part)] for name, part in value.items()]
+        return [[name, convert(entry)] for name, entry in value.items()]
     if isinstance(value, (tuple, list)):
-        return [_encode_field("", part) for part in value]
+        return [_encode_field("", entry) for entry in value]
     return to_data(value)
 
 
@@ -83,9 +90,9 @@ def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
         return Duration(data)
     if field in form.maps and data is not None:
         convert = _decode_scalar if field in _PLAIN_MAPS else from_data
-        return {name: convert(part) for name, part in data}
+        return {name: convert(entry) for name, entry in data}
     if isinstance(data, list):
-        return tuple(_decode_field("", part, form) for part in data)
+        return tuple(_decode_field("", entry, form) for entry in data)
     return from_data(data)
 
 
@@ -122,16 +129,16 @@ class _StoredForm:
     maps: Collection[str] = ()
 
 
-def _build_stored_form(name: str, kind: type, *maps: str) -> _StoredForm:
+def _build_stored_form(name: str, cls: type, *map_fields: str) -> _StoredForm:
     """Returns the format for a class whose fields are stored under their attribute names."""
     return _StoredForm(
-        name, kind, {part.name: part.name for part in fields(kind) if part.init}, maps
+        name, cls, {field.name: field.name for field in fields(cls) if field.init}, map_fields
     )
 
 
-def _decode_plan(**parts: Any) -> ServicePlan:
-    maps = {name: FrozenMap(parts.get(name, {})) for name in ("defaults", "unread")}
-    return ServicePlan(**parts | maps)
+def _decode_plan(**field_values: Any) -> ServicePlan:
+    maps = {name: FrozenMap(field_values.get(name, {})) for name in ("defaults", "unread")}
+    return ServicePlan(**field_values | maps)
 
 
 def _decode_literal(value: Any, dtype: str | None, unit: int | None = None) -> Lit:

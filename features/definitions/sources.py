@@ -213,11 +213,11 @@ class Source(ByValue):
             raise DefinitionError(f"{context}: {error.what}", error.hint) from None
         set_fields(self, **{name: getattr(format, name) for name in PER_COLUMN_OPTIONS})
         for name, value in format.given().items():
-            is_for_files = name in (*PER_COLUMN_OPTIONS, "sheet") or (name, value) == (
+            is_file_option = name in (*PER_COLUMN_OPTIONS, "sheet") or (name, value) == (
                 "dates",
                 SERIAL,
             )
-            if is_for_files and self.at is not None:
+            if is_file_option and self.at is not None:
                 raise DefinitionError(
                     f"{context}: {name}={value!r} applies only to files loaded into the lake",
                     f"Remove {name}=, or use a lake table.",
@@ -348,9 +348,12 @@ class Source(ByValue):
     def _set_schema(self, schema: Mapping[str, Any]) -> None:
         context = f"source {self.name!r}"
         check_type(context, "schema", schema, Mapping)
-        declared = {name: kind for name, kind in schema.items() if name not in _SYSTEM_COLUMNS}
+        declared_types = {
+            name: kind for name, kind in schema.items() if name not in _SYSTEM_COLUMNS
+        }
         columns = {
-            validate_column_name(context, name): dtype_of(kind) for name, kind in declared.items()
+            validate_column_name(context, name): dtype_of(kind)
+            for name, kind in declared_types.items()
         }
         if self.available_at == APPENDED:
             columns[APPENDED] = "time"
@@ -359,12 +362,12 @@ class Source(ByValue):
         set_fields(self, schema=FrozenMap(columns))
         if isinstance(self.expect, Expect):
             self.expect.check(self.name, columns)
-        times = [name for name, dtype in columns.items() if dtype == "time"]
+        time_columns = [name for name, dtype in columns.items() if dtype == "time"]
         for name in (self.event_time, self.available_at):
-            if name not in times:
+            if name not in time_columns:
                 raise DefinitionError(
                     f"{context}: {name!r} is not a time column in its schema",
-                    did_you_mean(name, times, "time columns"),
+                    did_you_mean(name, time_columns, "time columns"),
                 )
         if self.before_image is not None and columns.get(self.before_image, "bool") != "bool":
             raise DefinitionError(
@@ -408,11 +411,17 @@ class Source(ByValue):
     @property
     def named_columns(self) -> tuple[str, ...]:
         """The columns that the source's options refer to, such as its time and id columns."""
-        parts = (self.sequence, *self.id_columns, self.bucket_by, self.before_image)
+        option_columns = (self.sequence, *self.id_columns, self.bucket_by, self.before_image)
         if isinstance(self.expect, Expect):
-            parts += tuple(name for rule in self.expect.rows.values() for name in rule.names())
-            parts += self.unique_columns
-        return (self.event_time, self.available_at, *(part for part in parts if part is not None))
+            option_columns += tuple(
+                name for rule in self.expect.rows.values() for name in rule.names()
+            )
+            option_columns += self.unique_columns
+        return (
+            self.event_time,
+            self.available_at,
+            *(column for column in option_columns if column is not None),
+        )
 
     @property
     def id_columns(self) -> tuple[str, ...]:
@@ -484,9 +493,9 @@ class Source(ByValue):
         if self.event_id is None and not self.has_facts:
             return ()
         columns = sorted(self.columns.items())
-        scalars = [name for name, dtype in columns if "<" not in dtype]
-        lists = [name for name, dtype in columns if is_list(dtype)]
-        return (*scalars, *(lists if set(lists).intersection(read) else ()))
+        scalar_columns = [name for name, dtype in columns if "<" not in dtype]
+        list_columns = [name for name, dtype in columns if is_list(dtype)]
+        return (*scalar_columns, *(list_columns if set(list_columns).intersection(read) else ()))
 
     def with_schema(self, columns: Mapping[str, DType]) -> Source:
         """Returns a copy of the source with these columns as its schema."""

@@ -68,25 +68,29 @@ class Subject:
         assert key is not None, "an entity key must not contain nulls"
         return key
 
-    def values_as(self, kinds: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
+    def values_as(self, arrow_types: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
         """Casts the key to the given Arrow types (e.g. "7" to 7), or returns None on failure."""
-        values = tuple(map(_convert_key_part, self.values, self.entity.types, kinds))
+        values = tuple(map(_convert_key_part, self.values, self.entity.types, arrow_types))
         return None if None in values else values
 
     def keys_by_columns(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
         """Returns the key values for each set of key columns, cast to the schema's types."""
-        present = (names for names in self.columns if set(names) <= set(schema.names))
-        numbers = {f.name for f in schema if f.name in self.text_only and _is_number(f.type)}
-        present = (names for names in present if numbers.isdisjoint(names))
-        keys = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
+        available_keys = (names for names in self.columns if set(names) <= set(schema.names))
+        numeric_columns = {
+            f.name for f in schema if f.name in self.text_only and _is_number(f.type)
+        }
+        available_keys = (names for names in available_keys if numeric_columns.isdisjoint(names))
+        keys = {
+            names: self.values_as([schema.field(n).type for n in names]) for names in available_keys
+        }
         return {names: values for names, values in keys.items() if values is not None}
 
     def columns_in(self, schema: pa.Schema) -> list[str]:
         """Returns the columns in ``schema`` that are needed to match rows."""
-        extra = (rows.column_names for rows in self._known_rows_for(schema))
+        extra_columns = (rows.column_names for rows in self._known_rows_for(schema))
         return list(
             dict.fromkeys(
-                name for names in (*self.keys_by_columns(schema), *extra) for name in names
+                name for names in (*self.keys_by_columns(schema), *extra_columns) for name in names
             )
         )
 
@@ -110,41 +114,41 @@ class Subject:
         return [rows for rows in self.known_rows if set(rows.column_names) <= set(schema.names)]
 
     def _key_mask(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
-        parts = []
+        masks = []
         for name, value in zip(names, values, strict=True):
             column = rows.column(name)
             if is_compound(column.type):
                 matches = (
                     _matches(cell, value, name in self.text_only) for cell in column.to_pylist()
                 )
-                parts.append(pa.array(matches, pa.bool_()))
+                masks.append(pa.array(matches, pa.bool_()))
             else:
-                parts.append(pc.equal(column, pa.scalar(value, column.type)))
-        return pc.fill_null(reduce(pc.and_, parts), False)
+                masks.append(pc.equal(column, pa.scalar(value, column.type)))
+        return pc.fill_null(reduce(pc.and_, masks), False)
 
 
 def is_among(rows: pa.Table, known_rows: pa.Table) -> Any:
     """Returns a mask of the rows that equal a known row in all columns. Null equals null."""
     rows = rows.select(known_rows.column_names)
-    in_columns = (
+    column_masks = (
         pc.is_in(rows[name], known_rows[name].combine_chunks()) for name in known_rows.column_names
     )
-    is_candidate = reduce(pc.and_, in_columns)
-    reprs = set(map(repr, known_rows.to_pylist()))  # as text, NaN equals NaN
+    is_candidate = reduce(pc.and_, column_masks)
+    known_row_reprs = set(map(repr, known_rows.to_pylist()))  # as text, NaN equals NaN
     matches = is_candidate.to_numpy().copy()
     matches[matches.nonzero()] = [
-        repr(row) in reprs for row in rows.filter(is_candidate).to_pylist()
+        repr(row) in known_row_reprs for row in rows.filter(is_candidate).to_pylist()
     ]
     return pa.array(matches, pa.bool_())
 
 
-def is_compound(kind: pa.DataType) -> bool:
+def is_compound(arrow_type: pa.DataType) -> bool:
     """Whether an Arrow type is nested or dictionary-encoded."""
-    return bool(pa.types.is_nested(kind) or pa.types.is_dictionary(kind))
+    return bool(pa.types.is_nested(arrow_type) or pa.types.is_dictionary(arrow_type))
 
 
-def _is_number(kind: pa.DataType) -> bool:
-    return bool(pa.types.is_integer(kind) or pa.types.is_floating(kind))
+def _is_number(arrow_type: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type))
 
 
 def _as_float(value: Any) -> float | None:
@@ -155,20 +159,20 @@ def _as_float(value: Any) -> float | None:
     return None
 
 
-def _convert_key_part(value: Any, dtype: DType, kind: pa.DataType) -> Any:
-    if kind == to_arrow(dtype):
+def _convert_key_part(value: Any, dtype: DType, arrow_type: pa.DataType) -> Any:
+    if arrow_type == to_arrow(dtype):
         return value
     if dtype not in ("int", "str"):
         return None
-    if is_compound(kind):
+    if is_compound(arrow_type):
         return value
-    if pa.types.is_float64(kind):
+    if pa.types.is_float64(arrow_type):
         return _as_float(value)
-    if pa.types.is_string(kind) or pa.types.is_large_string(kind):
+    if pa.types.is_string(arrow_type) or pa.types.is_large_string(arrow_type):
         return str(value)
     with suppress(ValueError, OverflowError):
-        if pa.types.is_integer(kind) and str(int(value)) == str(value):
-            return pa.scalar(int(value), kind).as_py()
+        if pa.types.is_integer(arrow_type) and str(int(value)) == str(value):
+            return pa.scalar(int(value), arrow_type).as_py()
     return None
 
 

@@ -117,10 +117,10 @@ class FeatureView(Computed):
                 f"{self.name}:{name} reads the column {columns[0]!r} without an aggregation",
                 f"Use last(col({columns[0]!r})), or reference another feature with ref('…').",
             )
-        external = [operand[1:] for operand in feature.names() if ":" in operand]
-        if external:
+        other_refs = [operand[1:] for operand in feature.names() if ":" in operand]
+        if other_refs:
             raise DefinitionError(
-                f"feature {self.name}:{name} cannot reference {external[0]!r} from another view",
+                f"feature {self.name}:{name} cannot reference {other_refs[0]!r} from another view",
                 "Use a RequestView to combine features from different views.",
             )
 
@@ -138,12 +138,12 @@ class FeatureView(Computed):
 
     def _check_retention(self) -> None:
         """Raises DefinitionError if a window exceeds the source's retention period."""
-        keep = self.source.keep
-        if keep is None:
+        retention = self.source.keep
+        if retention is None:
             return
         for name, aggregation in self.aggregations.items():
             window = aggregation.window
-            if window is None or window + hop_of(window, self.hop) > keep:
+            if window is None or window + hop_of(window, self.hop) > retention:
                 raise DefinitionError(
                     f"feature {self.name}:{name} requires more history than source "
                     f"{self.source.name!r} retains",
@@ -180,13 +180,13 @@ class FeatureView(Computed):
 
     def _check_keys(self, columns: Mapping[str, DType]) -> None:
         for key, dtype in zip(self.entity.keys, self.entity.types, strict=True):
-            actual = columns.get(key)
-            if actual != dtype:
+            actual_type = columns.get(key)
+            if actual_type != dtype:
                 raise DefinitionError(
                     f"view {self.name!r}: entity {self.entity.name!r} requires {key}: {dtype}, "
-                    f"but source {self.source.name!r} has {actual or 'no such column'}",
-                    f"Declare the entity with type={actual}, or correct the source's schema."
-                    if actual
+                    f"but source {self.source.name!r} has {actual_type or 'no such column'}",
+                    f"Declare the entity with type={actual_type}, or correct the source's schema."
+                    if actual_type
                     else did_you_mean(key, columns, "columns"),
                 )
 
@@ -196,8 +196,8 @@ class FeatureView(Computed):
         """Returns the source columns read by ``aggregations`` (default: all aggregations)."""
         source = self.source
         names = [*self.entity.keys, source.event_time, source.available_at]
-        parts = (source.sequence, *source.id_columns, source.before_image)
-        names += [name for name in parts if name is not None]
+        option_columns = (source.sequence, *source.id_columns, source.before_image)
+        names += [name for name in option_columns if name is not None]
         for aggregation in (self.aggregations if aggregations is None else aggregations).values():
             names += aggregation.columns()
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
@@ -226,12 +226,12 @@ class FeatureView(Computed):
 
 def source_units(source: Source) -> Units:
     """Creates a unit converter for a source's columns, including joined features."""
-    joined = {
+    joined_quantities = {
         f"{join.role}__{name}": quantity
         for join in source.joined_views
         for name, quantity in feature_quantities(join.view).items()
     }
-    return Units(source.view_columns, measured=joined)
+    return Units(source.view_columns, measured=joined_quantities)
 
 
 def feature_quantities(view: FeatureView) -> dict[str, Quantity]:
@@ -343,7 +343,7 @@ class RequestView(Computed):
     @property
     def reads_other_views(self) -> bool:
         """Whether any feature references another view."""
-        return any(":" in read for f in self.features.values() for read in f.names())
+        return any(":" in name for f in self.features.values() for name in f.names())
 
     def evaluation_order(self) -> tuple[str, ...]:
         """Returns the view's feature names in dependency order."""

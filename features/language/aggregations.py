@@ -67,10 +67,10 @@ class Aggregation(ByValue, SuggestsMethods):
         Args:
             window: The window length, such as ``days(7)``.
         """
-        length = validate_duration(f"{self.kind}().over({window!r})", "", window)
-        if type(length) is int and is_round_in_another_unit(length):
-            length = BareNumber(length)
-        return replace(self, window=to_plain_number(length))
+        window_us = validate_duration(f"{self.kind}().over({window!r})", "", window)
+        if type(window_us) is int and is_round_in_another_unit(window_us):
+            window_us = BareNumber(window_us)
+        return replace(self, window=to_plain_number(window_us))
 
     def where(self, condition: Expr, *more: Never) -> Aggregation:
         """Returns a copy that aggregates only the events matching a condition.
@@ -86,8 +86,8 @@ class Aggregation(ByValue, SuggestsMethods):
             raise DefinitionError(
                 f"where({condition!r}) requires an expression", "For example: where(col('x') > 0)."
             )
-        combined = condition if self.condition is None else self.condition & condition
-        return replace(self, condition=combined)
+        combined_condition = condition if self.condition is None else self.condition & condition
+        return replace(self, condition=combined_condition)
 
     def by(self, column: str, *more: Never) -> Aggregation:
         """Groups the events by a column; the result is a map with one value for each group."""
@@ -100,8 +100,8 @@ class Aggregation(ByValue, SuggestsMethods):
                 f"{self.kind}() is already grouped by {self.group!r}",
                 "Group by one column. To group by two, combine them into a single column first.",
             )
-        grouped = replace(self, group=column)
-        return grouped.by(*more) if more else grouped
+        aggregation = replace(self, group=column)
+        return aggregation.by(*more) if more else aggregation
 
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(*_OPERATOR_ERROR)
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(*_OPERATOR_ERROR)
@@ -123,11 +123,11 @@ class Aggregation(ByValue, SuggestsMethods):
 
     def expressions(self) -> tuple[Expr, ...]:
         """The expressions to evaluate for every event."""
-        return tuple(part for part in (self.of, self.condition) if part is not None)
+        return tuple(expr for expr in (self.of, self.condition) if expr is not None)
 
     def columns(self) -> tuple[str, ...]:
         """The source columns that the aggregation reads, including the grouping column."""
-        names = [name for part in self.expressions() for name in part.names()]
+        names = [name for expr in self.expressions() for name in expr.names()]
         return tuple(dict.fromkeys(names + ([] if self.group is None else [self.group])))
 
 
@@ -307,8 +307,8 @@ def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) ->
     dtype = infer(aggregation.of, schema)
     if "<" in dtype:
         _check_lists(aggregation, dtype)
-    allowed = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
-    if aggregation.kind in NUMERIC and dtype not in allowed:
+    allowed_types = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
+    if aggregation.kind in NUMERIC and dtype not in allowed_types:
         raise DefinitionError(
             f"{aggregation.kind} does not support type {dtype}", "Cast the input to int or float."
         )
@@ -336,7 +336,7 @@ def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType
     return f"map<str,{dtype}>" if aggregation.group else dtype
 
 
-def _ungrouped_dtype(aggregation: Aggregation, value: DType) -> DType:
+def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
     kind = aggregation.kind
     if kind in COUNTS:
         return "int"
@@ -346,7 +346,7 @@ def _ungrouped_dtype(aggregation: Aggregation, value: DType) -> DType:
         return "list<float>"
     if kind == "histogram":
         return "map<str,int>"
-    return f"list<{value}>" if aggregation.k is not None else value
+    return f"list<{input_dtype}>" if aggregation.k is not None else input_dtype
 
 
 def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:
@@ -372,7 +372,7 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
 
 def check_infallible(aggregation: Aggregation, schema: Mapping[str, DType]) -> None:
     """Rejects expressions that can fail, because a before-image cannot undo an error."""
-    if any(can_fail(annotate_types(part, schema)) for part in aggregation.expressions()):
+    if any(can_fail(annotate_types(expr, schema)) for expr in aggregation.expressions()):
         raise DefinitionError(
             "sources with before_image= do not support aggregating expressions that can fail",
             "Use float arithmetic, or move the calculation to a derived feature.",

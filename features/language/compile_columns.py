@@ -80,7 +80,7 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
     if isinstance(tree.node, (Col, Ref)):
         (name,) = _input_names(tree)
         return lambda columns, q: Column(as_dtype(columns[name], tree.dtype), None)
-    step = _compile(tree)
+    evaluate = _compile(tree)
     input_types = {name: schema[name] for name in _input_names(tree)}
     needs_query_time = uses_query_time(expr)
 
@@ -89,7 +89,7 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
         if needs_query_time:
             cells[_QUERY_TIME] = from_array(q, "time")
         with np.errstate(all="ignore"):
-            return _to_column(step(cells, len(q)), tree.dtype)
+            return _to_column(evaluate(cells, len(q)), tree.dtype)
 
     return run
 
@@ -116,8 +116,10 @@ def _to_numpy(array: pa.Array, dtype: DType) -> Array:
         return np.array([*array.to_pylist(), None], dtype=object)[:-1]
     if dtype == "time":
         array = array.cast(pa.int64())
-    filled = pc.fill_null(array, False if dtype == "bool" else 0) if array.null_count else array
-    return np.asarray(filled.to_numpy(zero_copy_only=False), dtype=NUMPY[dtype])
+    filled_array = (
+        pc.fill_null(array, False if dtype == "bool" else 0) if array.null_count else array
+    )
+    return np.asarray(filled_array.to_numpy(zero_copy_only=False), dtype=NUMPY[dtype])
 
 
 def _to_vectors(lists: pa.ListArray) -> Array:
@@ -152,9 +154,9 @@ def _compile(tree: TypedExpr) -> _Step:
     if isinstance(node, Lit):
         return _compile_constant(node.value, tree.dtype)
     assert isinstance(node, Call)
-    steps = [_compile(arg) for arg in tree.args]
+    evaluators = [_compile(arg) for arg in tree.args]
     operation = _NULL_AWARE_OPS.get(node.op) or _compile_strict(tree)
-    return lambda cells, size: operation(*(step(cells, size) for step in steps))
+    return lambda cells, size: operation(*(evaluate(cells, size) for evaluate in evaluators))
 
 
 def _read(name: str) -> _Step:
@@ -162,20 +164,22 @@ def _read(name: str) -> _Step:
 
 
 def _compile_constant(value: Any, dtype: DType) -> _Step:
-    def step(cells: Environment, size: int) -> Cells:
-        kind = NUMPY.get(dtype, object)
-        filler = value if value is not None else (None if kind is object else 0)
+    def evaluate(cells: Environment, size: int) -> Cells:
+        numpy_type = NUMPY.get(dtype, object)
+        fill_value = value if value is not None else (None if numpy_type is object else 0)
         all_false = np.zeros(size, dtype=bool)
-        return Cells(np.full(size, filler, dtype=kind), all_false | (value is None), all_false)
+        return Cells(
+            np.full(size, fill_value, dtype=numpy_type), all_false | (value is None), all_false
+        )
 
-    return step
+    return evaluate
 
 
 def _compile_strict(tree: TypedExpr) -> Callable[..., Cells]:
     node = tree.node
     assert isinstance(node, Call)
-    vector = _find_kernel(node, tree)
-    return _vectorize(vector) if vector else _map_rows(scalar_function_for(node, tree), tree.dtype)
+    kernel = _find_kernel(node, tree)
+    return _vectorize(kernel) if kernel else _map_rows(scalar_function_for(node, tree), tree.dtype)
 
 
 def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
@@ -186,14 +190,14 @@ def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
 
 
 def _vectorize(
-    vector: Callable[..., tuple[Array, Mask | None, Mask | None]],
+    kernel: Callable[..., tuple[Array, Mask | None, Mask | None]],
 ) -> Callable[..., Cells]:
     def apply(*args: Cells) -> Cells:
         nulls, errors = _merge_masks(args)
-        values, more_nulls, more_errors = vector(*(arg.values for arg in args))
-        if more_errors is not None:
-            errors = errors | (more_errors & ~nulls)
-        return Cells(values, nulls if more_nulls is None else nulls | more_nulls, errors)
+        values, kernel_nulls, kernel_errors = kernel(*(arg.values for arg in args))
+        if kernel_errors is not None:
+            errors = errors | (kernel_errors & ~nulls)
+        return Cells(values, nulls if kernel_nulls is None else nulls | kernel_nulls, errors)
 
     return apply
 
@@ -232,13 +236,13 @@ def _select(mask: Mask, then: Cells, otherwise: Cells) -> Cells:
     )
 
 
-def _fill_null(value: Cells, filler: Cells) -> Cells:
-    return _select(~value.nulls | value.errors, value, filler)
+def _fill_null(value: Cells, fallback: Cells) -> Cells:
+    return _select(~value.nulls | value.errors, value, fallback)
 
 
 def _if_else(condition: Cells, then: Cells, otherwise: Cells) -> Cells:
-    chosen = _select(condition.values & ~condition.nulls, then, otherwise)
-    return Cells(chosen.values, chosen.nulls, chosen.errors | condition.errors)
+    result = _select(condition.values & ~condition.nulls, then, otherwise)
+    return Cells(result.values, result.nulls, result.errors | condition.errors)
 
 
 def _and(a: Cells, b: Cells) -> Cells:

@@ -29,8 +29,8 @@ def compile_row(expr: Expr, schema: Mapping[str, DType]) -> RowFunction:
     return _compile(annotate_types(expr, schema))
 
 
-def _compile(value: TypedExpr) -> RowFunction:
-    node = value.node
+def _compile(typed_expr: TypedExpr) -> RowFunction:
+    node = typed_expr.node
     if isinstance(node, (Col, Ref)):
         name = node.name if isinstance(node, Col) else f"@{node.name}"
         return lambda row, q: row[name]
@@ -40,9 +40,13 @@ def _compile(value: TypedExpr) -> RowFunction:
     if isinstance(node, QueryTime):
         return lambda row, q: q
     assert isinstance(node, Call)
-    args = [_compile(arg) for arg in value.args]
-    special = _NULL_AWARE_OPS.get(node.op)
-    return special(args) if special else _propagate_nulls(scalar_function_for(node, value), args)
+    args = [_compile(arg) for arg in typed_expr.args]
+    compile_null_aware = _NULL_AWARE_OPS.get(node.op)
+    return (
+        compile_null_aware(args)
+        if compile_null_aware
+        else _propagate_nulls(scalar_function_for(node, typed_expr), args)
+    )
 
 
 def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
@@ -97,17 +101,17 @@ def _compile_conditional(args: list[RowFunction]) -> RowFunction:
     return lambda row, q: then(row, q) if condition(row, q) else otherwise(row, q)
 
 
-def _logical_operator(decisive: bool) -> Callable[[list[RowFunction]], RowFunction]:
-    """Builds three-valued ``and`` (if ``decisive`` is False) or ``or`` (if it is True)."""
+def _logical_operator(dominant_value: bool) -> Callable[[list[RowFunction]], RowFunction]:
+    """Builds three-valued ``and`` (if ``dominant_value`` is False) or ``or`` (if it is True)."""
 
     def build(args: list[RowFunction]) -> RowFunction:
         left, right = args
 
         def evaluate(row: Mapping[str, Any], q: int) -> Any:
             a, b = left(row, q), right(row, q)
-            if a is decisive or b is decisive:
-                return decisive
-            return None if a is None or b is None else not decisive
+            if a is dominant_value or b is dominant_value:
+                return dominant_value
+            return None if a is None or b is None else not dominant_value
 
         return evaluate
 
@@ -123,15 +127,15 @@ _NULL_AWARE_OPS: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
 }
 
 
-def scalar_function_for(node: Call, value: TypedExpr) -> Callable[..., Any]:
+def scalar_function_for(node: Call, typed_expr: TypedExpr) -> Callable[..., Any]:
     """Returns the scalar function that implements an operation on non-null values."""
-    source = value.args[0].dtype
+    input_dtype = typed_expr.args[0].dtype
     if node.op == "cast":
-        return scalar.CASTS[source, value.dtype]
-    if node.op == "sub" and source == "time":
+        return scalar.CASTS[input_dtype, typed_expr.dtype]
+    if node.op == "sub" and input_dtype == "time":
         return scalar.seconds_between
-    function = (_INT_OPS.get(node.op) if source == "int" else None) or _GENERIC_OPS[node.op]
-    return (lambda value: function(value, *node.params)) if node.params else function
+    function = (_INT_OPS.get(node.op) if input_dtype == "int" else None) or _GENERIC_OPS[node.op]
+    return (lambda typed_expr: function(typed_expr, *node.params)) if node.params else function
 
 
 def _with_overflow_check(function: Callable[..., int]) -> Callable[..., int]:

@@ -16,11 +16,11 @@ MAX_EXPR_DEPTH, MAX_EXPR_NODES = 100, 10_000
 
 def check_size(context: str, expr: Expr) -> None:
     """Raises DefinitionError if an expression exceeds the depth or node limit."""
-    nodes, level = 0, [expr]
+    node_count, level = 0, [expr]
     for _ in range(MAX_EXPR_DEPTH):
         level = [arg for node in level if isinstance(node, Call) for arg in node.args]
-        nodes += len(level)
-        if nodes > MAX_EXPR_NODES:
+        node_count += len(level)
+        if node_count > MAX_EXPR_NODES:
             break
     if level:
         raise DefinitionError(
@@ -50,8 +50,8 @@ def evaluation_order(
 
 def _visit(
     view: str,
-    derived: Mapping[str, Expr],
-    aggregated: Collection[str],
+    derived_features: Mapping[str, Expr],
+    aggregation_names: Collection[str],
     path: tuple[str, ...],
     order: dict[str, None],
 ) -> None:
@@ -61,33 +61,33 @@ def _visit(
             f"{view}:{name} depends on itself: {' → '.join(path)}",
             "Break the cycle by referencing an aggregation instead.",
         )
-    if name in order or name in aggregated or ":" in name:
+    if name in order or name in aggregation_names or ":" in name:
         return
-    if name not in derived:
+    if name not in derived_features:
         raise DefinitionError(
             f"{view}:{path[-2]} references unknown feature {name!r}",
-            did_you_mean(name, (*derived, *aggregated), "features"),
+            did_you_mean(name, (*derived_features, *aggregation_names), "features"),
         )
-    for dependency in read_features(derived[name]):
-        _visit(view, derived, aggregated, (*path, dependency), order)
+    for dependency in read_features(derived_features[name]):
+        _visit(view, derived_features, aggregation_names, (*path, dependency), order)
     order[name] = None
 
 
 def with_dependencies(
-    features: Collection[str], derived: Mapping[str, Expr], order: tuple[str, ...]
+    features: Collection[str], derived_features: Mapping[str, Expr], order: tuple[str, ...]
 ) -> set[str]:
     """Returns these features and their transitive dependencies."""
-    needed = set(features)
+    required_features = set(features)
     for name in reversed(order):
-        if name in needed:
-            needed.update(read_features(derived[name]))
-    return needed
+        if name in required_features:
+            required_features.update(read_features(derived_features[name]))
+    return required_features
 
 
-def time_dependent_features(derived: Sequence[tuple[str, Expr]]) -> set[str]:
+def time_dependent_features(derived_features: Sequence[tuple[str, Expr]]) -> set[str]:
     """The derived features whose value changes with the query time."""
     names: set[str] = set()
-    for name, expr in derived:
+    for name, expr in derived_features:
         if uses_query_time(expr) or not names.isdisjoint(read_features(expr)):
             names.add(name)
     return names
@@ -95,7 +95,7 @@ def time_dependent_features(derived: Sequence[tuple[str, Expr]]) -> set[str]:
 
 def infer_in_order(
     view: str,
-    derived: Mapping[str, Expr],
+    derived_features: Mapping[str, Expr],
     order: tuple[str, ...],
     schema: Mapping[str, DType],
 ) -> dict[str, DType]:
@@ -103,7 +103,7 @@ def infer_in_order(
     dtypes = dict(schema)
     for name in order:
         with error_context(f"{view}:{name}"):
-            dtypes[f"@{name}"] = infer(derived[name], dtypes)
+            dtypes[f"@{name}"] = infer(derived_features[name], dtypes)
     return {name: dtypes[f"@{name}"] for name in order}
 
 

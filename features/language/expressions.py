@@ -62,11 +62,11 @@ _METHOD_HINTS = {
 _INCOMPLETE_WHEN_ERROR = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
 
 
-def raising_method(what: str, hint: str) -> Callable[..., NoReturn]:
+def raising_method(message: str, hint: str) -> Callable[..., NoReturn]:
     """Returns an operator method that always raises DefinitionError with this message and hint."""
 
     def fail(*_: Any) -> NoReturn:
-        raise DefinitionError(what, hint)
+        raise DefinitionError(message, hint)
 
     return fail
 
@@ -544,8 +544,10 @@ class Then(_WhenBuilder):
 
     def otherwise(self, value: Any) -> Expr:
         """Completes the expression with the value to return when no condition is true."""
-        choice = Call("if", (self.condition, self.value, wrap(value)))
-        return choice if self.previous is None else self.previous.otherwise(choice)
+        conditional_expr = Call("if", (self.condition, self.value, wrap(value)))
+        return (
+            conditional_expr if self.previous is None else self.previous.otherwise(conditional_expr)
+        )
 
 
 @overload
@@ -560,25 +562,25 @@ def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> Wh
         then: The value if the condition is true.
         otherwise: The value if the condition is false or null.
     """
-    incomplete = When(wrap(condition))
+    builder = When(wrap(condition))
     if then is _MISSING and otherwise is _MISSING:
-        return incomplete
+        return builder
     if then is _MISSING or otherwise is _MISSING:
         raise DefinitionError(
             "when() requires both then= and otherwise=, or neither",
             "Use when(condition, then, otherwise).",
         )
-    return incomplete.then(then).otherwise(otherwise)
+    return builder.then(then).otherwise(otherwise)
 
 
 def walk(expr: Expr) -> Iterator[Expr]:
     """Yields an expression and all its subexpressions, depth first."""
-    pending = [expr]
-    while pending:
-        node = pending.pop()
+    stack = [expr]
+    while stack:
+        node = stack.pop()
         yield node
         if isinstance(node, Call):
-            pending.extend(reversed(node.args))
+            stack.extend(reversed(node.args))
 
 
 def uses_query_time(expr: Expr) -> bool:

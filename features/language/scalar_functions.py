@@ -43,8 +43,12 @@ def cosine(a: Numbers, b: Numbers) -> float | None:
     if pair is None:
         return None
     x, y = map(_rescale, pair)
-    lengths = _dot(x, x) * _dot(y, y)
-    return clip(_dot(x, y) / math.sqrt(lengths), -1.0, 1.0) if lengths else None
+    squared_norm_product = _dot(x, x) * _dot(y, y)
+    return (
+        clip(_dot(x, y) / math.sqrt(squared_norm_product), -1.0, 1.0)
+        if squared_norm_product
+        else None
+    )
 
 
 def _to_vector_pair(a: Numbers, b: Numbers) -> tuple[Floats, Floats] | None:
@@ -66,8 +70,8 @@ def _dot(x: Floats, y: Floats) -> float:
 
 def _rescale(values: Floats) -> Floats:
     """Scales the values by a power of two, so that their squares neither overflow nor underflow."""
-    largest = float(np.abs(values).max(initial=0.0))
-    return np.ldexp(values, -math.frexp(largest)[1])
+    max_magnitude = float(np.abs(values).max(initial=0.0))
+    return np.ldexp(values, -math.frexp(max_magnitude)[1])
 
 
 def check_int64(value: int) -> int:
@@ -118,15 +122,15 @@ def geo_distance(lat1: float, lon1: float, lat2: float, lon2: float) -> float:
 
 def civil_from_days(days: Any) -> tuple[Any, Any, Any]:
     """Converts days since 1970 (int or array) to year, month, day (Hinnant's civil_from_days)."""
-    shifted = days + 719_468
-    day_of_era = shifted % 146_097
+    shifted_days = days + 719_468
+    day_of_era = shifted_days % 146_097
     year_of_era = (
         day_of_era - day_of_era // 1460 + day_of_era // 36_524 - day_of_era // 146_096
     ) // 365
     day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
     shifted_month = (5 * day_of_year + 2) // 153
     month, day = (shifted_month + 2) % 12 + 1, day_of_year - (153 * shifted_month + 2) // 5 + 1
-    return year_of_era + shifted // 146_097 * 400 + (month <= 2), month, day
+    return year_of_era + shifted_days // 146_097 * 400 + (month <= 2), month, day
 
 
 TIME_PARTS: dict[str, Callable[[Any], Any]] = {

@@ -86,41 +86,41 @@ def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
     )
 
 
-def convert(value: TypedExpr, to: DType) -> TypedExpr:
+def convert(value: TypedExpr, target_type: DType) -> TypedExpr:
     """Wraps a value in a cast node, unless it already has the target type."""
-    if value.dtype == to:
+    if value.dtype == target_type:
         return value
     if value.dtype == NULL:
-        return TypedExpr(Lit(None, to), to)
-    return TypedExpr(Call("cast", (value.node,), (to,)), to, (value,))
+        return TypedExpr(Lit(None, target_type), target_type)
+    return TypedExpr(Call("cast", (value.node,), (target_type,)), target_type, (value,))
 
 
 def unify(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
     """Casts the arguments to a common type, and returns the type and the cast arguments."""
-    kinds = {arg.dtype for arg in args} - {NULL}
-    if len(kinds) == 1:
-        dtype = kinds.pop()
-    elif kinds and kinds <= set(NUMBERS):
+    arg_types = {arg.dtype for arg in args} - {NULL}
+    if len(arg_types) == 1:
+        dtype = arg_types.pop()
+    elif arg_types and arg_types <= set(NUMBERS):
         dtype = "float"
-    elif not kinds:
+    elif not arg_types:
         raise DefinitionError(f"all arguments of {_symbol(op)} are null", "Cast one of them.")
     else:
-        message = f"{_symbol(op)} mixes {' and '.join(sorted(kinds))}"
-        raise DefinitionError(message, _mixed_types_hint(kinds))
+        message = f"{_symbol(op)} mixes {' and '.join(sorted(arg_types))}"
+        raise DefinitionError(message, _mixed_types_hint(arg_types))
     return dtype, tuple(convert(arg, dtype) for arg in args)
 
 
-def _mixed_types_hint(kinds: set[DType]) -> str:
-    if any("<" in kind for kind in kinds):
+def _mixed_types_hint(arg_types: set[DType]) -> str:
+    if any("<" in kind for kind in arg_types):
         return "Use scalars, or lists with the same element type."
-    if "time" in kinds and kinds & set(NUMBERS):
+    if "time" in arg_types and arg_types & set(NUMBERS):
         return (
             "Subtract two timestamps to get seconds, which you can compare with a number or with "
             "days(7). To shift a timestamp, add a duration: col('at') + days(7)."
         )
-    if kinds == {"str", "time"}:
+    if arg_types == {"str", "time"}:
         return "Specify a timestamp as datetime(2024, 1, 1, tzinfo=UTC), or cast a string column."
-    if kinds == {"str", "float"}:
+    if arg_types == {"str", "float"}:
         return "Cast one side to the type of the other. For a duration, use days(3), not a string."
     return "Cast one side to the type of the other."
 
@@ -129,9 +129,9 @@ def _symbol(op: str) -> str:
     return SYMBOLS.get(op, op)
 
 
-def _type_error(op: str, dtypes: tuple[DType, ...], supported: str) -> DefinitionError:
+def _type_error(op: str, dtypes: tuple[DType, ...], supported_types: str) -> DefinitionError:
     return DefinitionError(
-        f"{_symbol(op)} does not accept {', '.join(dtypes)}", f"Use {supported}."
+        f"{_symbol(op)} does not accept {', '.join(dtypes)}", f"Use {supported_types}."
     )
 
 
@@ -183,19 +183,19 @@ def _infer_conditional(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     condition, *branches = args
     if condition.dtype != "bool":
         raise _type_error("when()", (condition.dtype,), "a bool condition")
-    dtype, unified = unify("then/otherwise", tuple(branches))
-    return TypedExpr(expr, dtype, (condition, *unified))
+    dtype, cast_branches = unify("then/otherwise", tuple(branches))
+    return TypedExpr(expr, dtype, (condition, *cast_branches))
 
 
 def _type_rule(
-    accepted: tuple[DType, ...],
+    allowed_types: tuple[DType, ...],
     description: str,
     result: DType | None = None,
     *,
     null_as: DType = NULL,
     cast_args: bool = False,
 ) -> Rule:
-    """Returns a type rule for operations whose arguments must have an ``accepted`` type.
+    """Returns a type rule for operations whose arguments must have an ``allowed_types`` type.
 
     The result type defaults to the first argument's type. Nulls get the type ``null_as``. If
     ``cast_args`` is true, the arguments are cast to the result type.
@@ -203,7 +203,7 @@ def _type_rule(
 
     def rule(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
         args = tuple(convert(arg, null_as) if arg.dtype == NULL else arg for arg in args)
-        if any(arg.dtype not in accepted for arg in args):
+        if any(arg.dtype not in allowed_types for arg in args):
             raise _type_error(expr.op, tuple(arg.dtype for arg in args), description)
         dtype = result or args[0].dtype
         return TypedExpr(expr, dtype, tuple(convert(a, dtype) for a in args) if cast_args else args)
@@ -293,31 +293,31 @@ _OVERFLOW_OPS = frozenset({"add", "sub", "mul", "floordiv", "mod", "neg", "abs"}
 _SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), ("time", "int")})
 
 
-def can_fail(value: TypedExpr) -> bool:
+def can_fail(tree: TypedExpr) -> bool:
     """Whether evaluating the expression can produce an error for some input."""
-    return _node_can_fail(value) or any(can_fail(arg) for arg in value.args)
+    return _node_can_fail(tree) or any(can_fail(arg) for arg in tree.args)
 
 
-def failure_causes(value: TypedExpr) -> Iterator[str]:
+def failure_causes(tree: TypedExpr) -> Iterator[str]:
     """Yields a description of each way the expression can fail. Causes may repeat."""
-    for arg in value.args:
+    for arg in tree.args:
         yield from failure_causes(arg)
-    node = value.node
-    if not (isinstance(node, Call) and _node_can_fail(value)):
+    node = tree.node
+    if not (isinstance(node, Call) and _node_can_fail(tree)):
         return
     if node.op == "cast":
         names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
-        yield f"a value{f' from {names}' if names else ''} that cannot be cast to {value.dtype}"
+        yield f"a value{f' from {names}' if names else ''} that cannot be cast to {tree.dtype}"
     else:
         yield "an unknown time zone" if node.op == "in_zone" else "a 64-bit integer overflow"
 
 
-def _node_can_fail(value: TypedExpr) -> bool:
-    node = value.node
+def _node_can_fail(tree: TypedExpr) -> bool:
+    node = tree.node
     if not isinstance(node, Call) or node.op in _INFALLIBLE_OPS:
         return False
     if node.op == "in_zone":
         return not isinstance(node.args[1], Lit)
     if node.op == "cast":
-        return (value.args[0].dtype, value.dtype) not in _SAFE_CASTS
-    return not (node.op in _OVERFLOW_OPS and value.args[0].dtype in ("float", "str"))
+        return (tree.args[0].dtype, tree.dtype) not in _SAFE_CASTS
+    return not (node.op in _OVERFLOW_OPS and tree.args[0].dtype in ("float", "str"))

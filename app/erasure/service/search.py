@@ -55,11 +55,11 @@ class KeyPatterns:
     @classmethod
     def of(cls, values: Sequence[Any], key: bytes) -> KeyPatterns:
         """Builds the search patterns for a key. The result is empty if the key is too short."""
-        texts = tuple(
+        key_strings = tuple(
             v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_PATTERN_BYTES
         )
-        if len(values) == 1 or not texts:
-            return cls(texts)
+        if len(values) == 1 or not key_strings:
+            return cls(key_strings)
         return cls((), (key,))
 
     def __bool__(self) -> bool:
@@ -73,25 +73,31 @@ def search(
     spared: Collection[Path] = (),
 ) -> KeySearchResult:
     """Searches the names and contents of all files below a folder, except ``spared`` paths."""
-    texts = needles.texts
+    key_strings = needles.texts
     files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
     paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
-    matches, unsure, unreadable, size = [], [], [], 0
-    forms = list(
-        dict.fromkeys([*needles.raw, *(form for text in texts for form in _encodings(text))])
+    matches, possible_matches, unreadable_files, size = [], [], [], 0
+    encodings = list(
+        dict.fromkeys(
+            [*needles.raw, *(encoding for text in key_strings for encoding in _encodings(text))]
+        )
     )
-    matcher = KeyMatcher(forms, (form for text in needles.longer for form in _encodings(text)))
-    for number, path in enumerate(paths):
-        name, masked = _mask_path(path.relative_to(root), texts)
-        progress(number, len(paths))
+    matcher = KeyMatcher(
+        encodings, (encoding for text in needles.longer for encoding in _encodings(text))
+    )
+    for index, path in enumerate(paths):
+        name, masked_name = _mask_path(path.relative_to(root), key_strings)
+        progress(index, len(paths))
         try:
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
-            match = match if match is Match.KEY else max(match, _match_file(path, matcher, texts))
+            match = (
+                match if match is Match.KEY else max(match, _match_file(path, matcher, key_strings))
+            )
             if match is Match.KEY or (match and needles.raw):  # raw keys are length-prefixed
-                matches.append(masked)
+                matches.append(masked_name)
             elif match is Match.UNSURE:
-                unsure.append(masked)
+                possible_matches.append(masked_name)
         except FileNotFoundError:
             continue
         except (
@@ -102,40 +108,42 @@ def search(
             EOFError,
             zipfile.BadZipFile,
         ) as error:
-            unreadable.append(f"{masked}: {type(error).__name__}")
-    return KeySearchResult(len(paths), size, tuple(matches), tuple(unreadable), tuple(unsure))
+            unreadable_files.append(f"{masked_name}: {type(error).__name__}")
+    return KeySearchResult(
+        len(paths), size, tuple(matches), tuple(unreadable_files), tuple(possible_matches)
+    )
 
 
-def _mask_path(path: Path, texts: Sequence[str]) -> tuple[str, str]:
+def _mask_path(path: Path, key_strings: Sequence[str]) -> tuple[str, str]:
     """Returns a pair: the path as a string, and a copy with the search strings masked."""
-    name = masked = str(path)
-    for text in texts:
-        masked = masked.replace(text, "<key>")
-    return name, masked
+    name = masked_name = str(path)
+    for text in key_strings:
+        masked_name = masked_name.replace(text, "<key>")
+    return name, masked_name
 
 
 def _encodings(text: str) -> list[bytes]:
     """Returns a string's possible encodings: UTF-8, both JSON forms, and Python's escapes."""
-    plain = text.encode()
-    escaped = text.encode("ascii", "backslashreplace")
-    return [plain, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped]
+    utf8_bytes = text.encode()
+    escaped_bytes = text.encode("ascii", "backslashreplace")
+    return [utf8_bytes, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped_bytes]
 
 
-def _match_file(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
+def _match_file(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> Match:
     if not path.stat().st_size:
         return Match.NONE
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        magic, raw = data[:4], matcher.match(data)
+        magic, raw_match = data[:4], matcher.match(data)
         if magic == b"PAR1":
             # Compression cuts longer keys into pieces, which can look like the key.
-            return _match_parquet(path, matcher, texts) or raw
+            return _match_parquet(path, matcher, key_strings) or raw_match
         unpack = _READERS_BY_MAGIC.get(magic) or _READERS_BY_MAGIC.get(magic[:2])
-        if unpack is None or raw is Match.KEY:
-            return raw
-        return max([raw, *map(matcher.match, unpack(path, data))])
+        if unpack is None or raw_match is Match.KEY:
+            return raw_match
+        return max([raw_match, *map(matcher.match, unpack(path, data))])
 
 
-def _match_parquet(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
+def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> Match:
     """Searches the decoded values of a Parquet file, and its column names and metadata."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
         values = {
@@ -143,13 +151,15 @@ def _match_parquet(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Mat
             for batch in file.iter_batches()
             for column in batch.columns
             for leaf in _leaves(column)
-            for text in texts
+            for text in key_strings
             for value in leaf.filter(pc.match_substring(leaf, text)).unique().to_pylist()
         }
         metadata = file.metadata.metadata or {}
         values.update(file.schema.names, metadata, metadata.values())
-    encoded = (value.encode() if isinstance(value, str) else value for value in values)
-    return max((matcher.match(value, is_value=True) for value in encoded), default=Match.NONE)
+    encoded_values = (value.encode() if isinstance(value, str) else value for value in values)
+    return max(
+        (matcher.match(value, is_value=True) for value in encoded_values), default=Match.NONE
+    )
 
 
 def _leaves(array: Any) -> Iterator[Any]:
@@ -161,11 +171,11 @@ def _leaves(array: Any) -> Iterator[Any]:
     elif pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
         yield from _leaves(array.flatten())
     elif pa.types.is_struct(arrow_type):
-        for part in array.flatten():
-            yield from _leaves(part)
+        for child in array.flatten():
+            yield from _leaves(child)
     elif pa.types.is_dictionary(arrow_type):
         yield from _leaves(array.dictionary)
-    elif any(is_text(arrow_type) for is_text in _STRING_TYPE_CHECKS):
+    elif any(is_string_type(arrow_type) for is_string_type in _STRING_TYPE_CHECKS):
         yield array
 
 
@@ -193,8 +203,8 @@ def _read_sqlite(path: Path, data: Any) -> Iterator[bytes]:
     with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as database:
         names = database.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
         for (name,) in names:
-            quoted = str(name).replace('"', '""')
-            for row in database.execute(f'SELECT * FROM "{quoted}"'):
+            escaped_name = str(name).replace('"', '""')
+            for row in database.execute(f'SELECT * FROM "{escaped_name}"'):
                 yield from (v.encode() if isinstance(v, str) else v for v in row
                             if isinstance(v, str | bytes))  # fmt: skip
 

@@ -27,18 +27,18 @@ def uploaded_files_with_key(scope: Scope) -> Iterator[Path]:
     verdicts = map(scope.lineage.table, scope.lineage.tables)
     columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))
     subject = scope.subject.within(columns)
-    has_key: dict[tuple[str, str, str], bool] = {}  # most runs upload the same files
+    match_cache: dict[tuple[str, str, str], bool] = {}  # most runs upload the same files
     for file in _data_files(scope):
         cache_key = file.name, repr(file.folders), file_digest(file.path)
-        if cache_key not in has_key:
-            has_key[cache_key] = _has_key(file, subject)
-        if has_key[cache_key]:
+        if cache_key not in match_cache:
+            match_cache[cache_key] = _has_key(file, subject)
+        if match_cache[cache_key]:
             yield file.path
 
 
 def _data_files(scope: Scope) -> Iterator[DataFile]:
-    for run, verdict in scope.runs():
-        project = uploaded_project(scope.platform.home, run.name)
+    for run_dir, verdict in scope.runs():
+        project = uploaded_project(scope.platform.home, run_dir.name)
         if project is None or (verdict.projects and verdict.projects.isdisjoint(scope.users)):
             continue
         for path in sorted(filter(Path.is_file, project.rglob("*"))):
@@ -60,10 +60,12 @@ def _has_key(file: DataFile, subject: Subject) -> bool:
 def _match_header(subject: Subject, header: Sequence[str]) -> Subject:
     """Maps the subject's key columns to a file's header names, such as ``Customer ID``."""
 
-    def spellings(name: str) -> list[str]:
+    def find_header_names(name: str) -> list[str]:
         return [column for column in header if _normalize_name(column) == _normalize_name(name)]
 
-    return subject.within(chain(*(product(*map(spellings, names)) for names in subject.columns)))
+    return subject.within(
+        chain(*(product(*map(find_header_names, names)) for names in subject.columns))
+    )
 
 
 def _may_have_key(file: DataFile, subject: Subject) -> bool:
@@ -71,8 +73,8 @@ def _may_have_key(file: DataFile, subject: Subject) -> bool:
     if file.compression or file.kind not in ("csv", "json"):
         return True
     content = file.path.read_bytes()
-    words = (re.escape(str(value).encode()) for value in subject.values)
-    return all(re.search(rb"(?<![\w.])%b(?![\w.])" % word, content) for word in words)
+    patterns = (re.escape(str(value).encode()) for value in subject.values)
+    return all(re.search(rb"(?<![\w.])%b(?![\w.])" % pattern, content) for pattern in patterns)
 
 
 def _normalize_name(name: str) -> str:

@@ -42,18 +42,24 @@ def _stream_paths(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
     for source, verdict in scope.streams():
         if scope.is_unrelated(verdict):
-            yield from (top / str(source.stream) for top in (home.log, home.stream, home.snapshots))
+            yield from (
+                base_dir / str(source.stream)
+                for base_dir in (home.log, home.stream, home.snapshots)
+            )
 
 
 def _view_paths(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
-    outage = scope.platform.outage_store() if home.outage.exists() else None
-    views = {*online_views(scope.platform), *(outage.views() if outage is not None else ())}
+    outage_store = scope.platform.outage_store() if home.outage.exists() else None
+    views = {
+        *online_views(scope.platform),
+        *(outage_store.views() if outage_store is not None else ()),
+    }
     for path in (*home.online.glob("*"), *home.outage.glob("*")):
         # File names drop dots and may be truncated, so the view name cannot be recovered.
         label = path.name.partition(".")[0]
-        owners = [view for view in views if file_label(view) == label]
-        if owners and all(scope.is_unrelated(scope.view(view)) for view in owners):
+        matching_views = [view for view in views if file_label(view) == label]
+        if matching_views and all(scope.is_unrelated(scope.view(view)) for view in matching_views):
             yield path
     yield from (
         path for path in home.statistics.glob("*") if not scope.statistics_include_entity(path)
@@ -72,10 +78,10 @@ def _model_paths(scope: Scope) -> Iterator[Path]:
     """Yields the packages of unrelated models and the check results of unrelated services."""
     home, inventory = scope.platform.home, scope.inventory
     artifacts = LocalArtifacts(home.artifacts)
-    with scope.platform.gallery() as gallery:
-        for family in gallery.families():
+    with scope.platform.gallery() as registry:
+        for family in registry.families():
             if scope.is_unrelated(scope.model(family)):
-                digests = (version.digest.partition("/")[0] for version in gallery.list(family))
+                digests = (version.digest.partition("/")[0] for version in registry.list(family))
                 yield from map(artifacts.place, digests)
     for name, versions in inventory.services.items():
         projects = frozenset(each.project for each in versions)

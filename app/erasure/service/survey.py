@@ -123,41 +123,43 @@ def survey_scope(scope: Scope) -> Survey:
 
     Raises Conflict if a file has been only partially ingested into an event log.
     """
-    undecided, unread = set[str](), list[str]()
-    events = tuple(_find_events(scope, undecided, unread))
-    tables = [*_lake_rows(scope, undecided), *external_rows(scope, undecided)]
+    undecided_tables, unreadable_logs = set[str](), list[str]()
+    events = tuple(_find_events(scope, undecided_tables, unreadable_logs))
+    tables = [*_lake_rows(scope, undecided_tables), *external_rows(scope, undecided_tables)]
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
         rows[name] += _to_log_rows(table)
     for stream_events in events:
         rows[stream_events.source.table] += stream_events.rows
-    changed = frozenset(name for name, _ in tables)
-    return Survey(scope, events, dict(rows), changed, undecided, tuple(unread))
+    changed_tables = frozenset(name for name, _ in tables)
+    return Survey(
+        scope, events, dict(rows), changed_tables, undecided_tables, tuple(unreadable_logs)
+    )
 
 
-def _lake_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def _lake_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """Yields the name and matching rows of each lake table that contains the subject."""
     if not scope.platform.has_lake:
         return
     lake = scope.platform.lake()
 
-    def rows_in(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
+    def scan_table(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
         subject = scope.subject.within(columns)
-        for where in _key_filters(subject, lake.describe(table).schema):
+        for conditions in _key_filters(subject, lake.describe(table).schema):
             for snapshot in covering_snapshots(lake.history(table).snapshots):
-                rows = lake.scan(table, where=where, snapshot=snapshot)
+                rows = lake.scan(table, where=conditions, snapshot=snapshot)
                 if (rows := rows.filter(subject.rows_of(rows))).num_rows:
                     yield rows
 
     for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         verdict = scope.lineage.table(table)
         if verdict.erased and table in scope.lineage.tables:
-            yield from ((table, rows) for rows in rows_in(table, verdict.erased))
-        if verdict.undecided and next(rows_in(table, verdict.undecided), None) is not None:
-            undecided.add(table.removesuffix(DEAD_LETTERS))
+            yield from ((table, rows) for rows in scan_table(table, verdict.erased))
+        if verdict.undecided and next(scan_table(table, verdict.undecided), None) is not None:
+            undecided_tables.add(table.removesuffix(DEAD_LETTERS))
 
 
-def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def external_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """Yields the address and matching rows of each external table that contains the subject.
 
     Raises Unavailable if a table is unreachable.
@@ -172,7 +174,7 @@ def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.T
                 next(_scan_external(source, scope.subject.within(verdict.undecided)), None)
                 is not None
             ):
-                undecided.add(source.table)
+                undecided_tables.add(source.table)
 
 
 def longer_keys(scope: Scope) -> frozenset[str]:
@@ -183,7 +185,9 @@ def longer_keys(scope: Scope) -> frozenset[str]:
     lake, keys = scope.platform.lake(), set[str]()
     for table in (n for n in lake.tables() if n.removesuffix(DEAD_LETTERS) in scope.lineage.tables):
         string_columns = {
-            each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)
+            arrow_field.name
+            for arrow_field in lake.describe(table).schema
+            if pa.types.is_string(arrow_field.type)
         }
         for name in string_columns.intersection(chain(*scope.lineage.table(table).erased)):
             for snapshot in covering_snapshots(lake.history(table).snapshots):
@@ -196,9 +200,9 @@ def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
     if not subject.columns:
         return
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
-    for where in _key_filters(subject, schema):
+    for conditions in _key_filters(subject, schema):
         events = open_external(source)
-        rows = events.scan(events.latest(), schema.names, where)
+        rows = events.scan(events.latest(), schema.names, conditions)
         if (rows := rows.filter(subject.rows_of(rows))).num_rows:
             yield rows
 
@@ -234,8 +238,10 @@ def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
 
 def _encode_row_key(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
     values = [row.get(name) for name in entity.keys]
-    fits = (_matches_type(value, dtype) for value, dtype in zip(values, entity.types, strict=True))
-    return key_bytes(values) if all(fits) else None
+    type_matches = (
+        _matches_type(value, dtype) for value, dtype in zip(values, entity.types, strict=True)
+    )
+    return key_bytes(values) if all(type_matches) else None
 
 
 def _matches_type(value: Any, dtype: DType) -> bool:
@@ -246,7 +252,9 @@ def _matches_type(value: Any, dtype: DType) -> bool:
         return False
 
 
-def _find_events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
+def _find_events(
+    scope: Scope, undecided_tables: set[str], unreadable_logs: list[str]
+) -> Iterator[SubjectEvents]:
     """Yields the entity's events per stream, including streams that may only store its state."""
     platform, lineage = scope.platform, scope.lineage
     for source, verdict in scope.streams():
@@ -262,13 +270,13 @@ def _find_events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterat
         except Conflict as error:
             if is_in_use:
                 raise
-            unread.append(f"{error.what}: delete that log and {folder}, then erase again")
+            unreadable_logs.append(f"{error.what}: delete that log and {folder}, then erase again")
             continue
         with closing(log):
             events = _scan_log(log, source, scope.subject.within(verdict.erased))
             undecided_subject = scope.subject.within(verdict.undecided)
             if lineage.has_column(source.table, undecided_subject.columns):
-                undecided.update(
+                undecided_tables.update(
                     source.table for _ in _scan_log(log, source, undecided_subject).rows
                 )
         if reads_entity or events.rows:

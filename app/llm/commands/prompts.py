@@ -127,20 +127,22 @@ def evaluate(
     ):
         if value and grader != required_grader:
             note(f"warning: {option} has no effect without --grader {required_grader}")
-    grading = GraderConfig(grader, read_schema(schema) if schema else None, judge, rubric)
+    grader_config = GraderConfig(grader, read_schema(schema) if schema else None, judge, rubric)
     templates = [_load_template(version) for version in versions]
-    test_cases = read_cases(cases, grading, templates)
+    test_cases = read_cases(cases, grader_config, templates)
 
     async def run_evaluation() -> list[VersionScore]:
         async with LlmClient(*llm_address(platform())) as client:
-            now, runs = platform().clock.now(), open_runs(platform())
+            now, run_store = platform().clock.now(), open_runs(platform())
             return await score_versions(
-                templates, test_cases, grading, client, runs, now, model or ()
+                templates, test_cases, grader_config, client, run_store, now, model or ()
             )
 
-    with ExitStack() as attempts:  # audited because the stored scores gate later versions
+    with ExitStack() as audit_stack:  # audited because the stored scores gate later versions
         for template in templates:
-            attempts.enter_context(audit_attempt(platform(), "Prompt", template.label, "evaluate"))
+            audit_stack.enter_context(
+                audit_attempt(platform(), "Prompt", template.label, "evaluate")
+            )
         scores = asyncio.run(run_evaluation())
     rows = [_evaluation_row(score, test_cases) for score in scores]
     columns: Columns[PromptEvaluation] = {
@@ -203,9 +205,11 @@ def batch(
     assert cluster is not None
     connect(cluster)
     run_locally = bool(nodes_without_home(platform().home))  # the other nodes cannot read the file
-    rows, failed = run_llm_batch(file, out, request, address, workers, at_once, here=run_locally)
-    say(f"wrote {rows} rows to {out}, {failed} of them with an error")
-    if rows and failed == rows:
+    row_count, failed_count = run_llm_batch(
+        file, out, request, address, workers, at_once, here=run_locally
+    )
+    say(f"wrote {row_count} rows to {out}, {failed_count} of them with an error")
+    if row_count and failed_count == row_count:
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
 
 
@@ -223,8 +227,10 @@ def _show_worst_responses(rows: Sequence[PromptEvaluation]) -> None:
     results: list[_VersionCaseResult] = [
         {"version": row["version"], **result} for row in rows for result in row["answers"]
     ]
-    worst = sorted((a for a in results if a["score"] < 1), key=lambda a: a["score"])
-    if not worst:
+    worst_cases = sorted(
+        (case for case in results if case["score"] < 1), key=lambda case: case["score"]
+    )
+    if not worst_cases:
         return
     say("")
     columns: Columns[_VersionCaseResult] = {
@@ -234,8 +240,8 @@ def _show_worst_responses(rows: Sequence[PromptEvaluation]) -> None:
         "SCORE": lambda row: row["score"],
         "REASON": lambda row: row["reason"],
     }
-    show_list(worst[:_MAX_DISPLAY_ROWS], columns, Output.table, none="")
-    if len(worst) > _MAX_DISPLAY_ROWS or len(results) > len(worst):
+    show_list(worst_cases[:_MAX_DISPLAY_ROWS], columns, Output.table, none="")
+    if len(worst_cases) > _MAX_DISPLAY_ROWS or len(results) > len(worst_cases):
         note(f"Use -o json to see all {len(results)} responses.")
 
 

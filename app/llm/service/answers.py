@@ -28,15 +28,15 @@ class ResponseLog:
         self._file = -1
 
     @classmethod
-    def beside(cls, out: Path, batch_info: Mapping[str, Any]) -> ResponseLog:
+    def beside(cls, output_path: Path, batch_info: Mapping[str, Any]) -> ResponseLog:
         """Opens the log of a matching unfinished run, or creates a new log.
 
         Raises BadInput if the folder contains responses for different rows or requests.
         """
-        log = cls(out.absolute().with_name(f"{out.name}.unfinished"))
+        log = cls(output_path.absolute().with_name(f"{output_path.name}.unfinished"))
         path, text = log.folder / "about.json", orjson.dumps(batch_info, default=str)
         if path.exists() and path.read_bytes() != text:
-            if not all(each.error for each in log.answers().values()):
+            if not all(response.error for response in log.answers().values()):
                 raise BadInput(
                     f"{log.folder} contains an unfinished batch with different input or options",
                     "Rerun the original command to finish that batch, or remove the folder.",

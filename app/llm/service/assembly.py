@@ -86,16 +86,20 @@ def create_gateway_app(
     metrics = MetricsRecorder(meters)
     keys = FileKeys([files.keys, platform.home.keys], clock)
     is_auth_disabled = platform.settings.http.auth == "off"
-    anonymous = Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
-    audit = AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
+    anonymous_caller = (
+        Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
+    )
+    audit_file = AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
     config = _with_default_features(load_config(files.config), platform)
-    names = {provider.name: otel_provider_name(provider) for provider in config.providers}
-    spans = SpanRecorder(open_tracer(config.traces) if config.traces else None, names)
+    provider_names = {provider.name: otel_provider_name(provider) for provider in config.providers}
+    span_recorder = SpanRecorder(
+        open_tracer(config.traces) if config.traces else None, provider_names
+    )
     parts = GatewayParts(
         replica=replica,
-        doorkeeper=KeyAuthenticator(keys, clock, anonymous),
+        doorkeeper=KeyAuthenticator(keys, clock, anonymous_caller),
         ledger=ledger,
-        recorders=(audit, metrics, spans),
+        recorders=(audit_file, metrics, span_recorder),
         clock=clock,
         every_second=(metrics.flush,),
         prompts=open_prompts(platform),
@@ -105,11 +109,11 @@ def create_gateway_app(
 
 def _with_default_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
     """Defaults feature lookups to this installation's prediction service."""
-    cluster, key = platform.cluster(), platform.home.operator_key
+    cluster, key_file = platform.cluster(), platform.home.operator_key
     if config.features is not None or cluster is None or not cluster.http:
         return config
-    secret = f"file:{key}" if key.exists() else ""
-    return replace(config, features=FeaturesConfig(cluster.http, secret, private=True))
+    secret_ref = f"file:{key_file}" if key_file.exists() else ""
+    return replace(config, features=FeaturesConfig(cluster.http, secret_ref, private=True))
 
 
 def open_prompts(platform: Platform) -> PromptStore:
@@ -141,12 +145,12 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
 
     save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
-    replicas = load_config(LlmHome.of(platform).config).replicas
-    build, placement = partial(build_gateway, cluster.home), home_placement(platform.home)
+    replica_count = load_config(LlmHome.of(platform).config).replicas
+    gateway_factory, placement = partial(build_gateway, cluster.home), home_placement(platform.home)
     if placement:
         placement["num_cpus"] = 0  # the Ray head node often has no CPUs to schedule
     try:
-        deploy(build, replicas=replicas, placed=placement, timeout_s=timeout_s)
+        deploy(gateway_factory, replicas=replica_count, placed=placement, timeout_s=timeout_s)
     except RuntimeError as error:
         raise startup_error(str(error)) from error
 
@@ -154,11 +158,11 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
 def startup_error(message: str) -> Unavailable:
     """Builds a startup error from the replica traceback in Ray Serve's message."""
     lines = message.splitlines()
-    errors = [n for n, line in enumerate(lines) if "Error: " in line]
-    if not errors:
+    error_indices = [n for n, line in enumerate(lines) if "Error: " in line]
+    if not error_indices:
         return Unavailable(f"the gateway did not start: {message}", "Run `tondo doctor`.")
-    error_line, *rest = lines[errors[-1] :]
-    hints = [line.removeprefix("Hint: ") for line in rest if line.startswith("Hint: ")]
+    error_line, *following_lines = lines[error_indices[-1] :]
+    hints = [line.removeprefix("Hint: ") for line in following_lines if line.startswith("Hint: ")]
     reason = error_line.partition("Error: ")[2]
     return Unavailable(f"the gateway did not start: {reason}", *hints[:1])
 

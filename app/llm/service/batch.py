@@ -80,24 +80,24 @@ def run_llm_batch(
             f"Choose from {', '.join(rows.schema.names)}.",
         )
     log = ResponseLog.beside(out, {"request": asdict(request), "rows": _fingerprint(source)})
-    completed = {row for row, response in log.answers().items() if not response.error}
+    completed_rows = {row for row, response in log.answers().items() if not response.error}
     with scratch_beside(out) as folder:
         path = folder / "rows.parquet"
-        pending_count = write_tables(path, _pending_rows(rows, completed))
+        pending_count = write_tables(path, _pending_rows(rows, completed_rows))
         if here or pending_count <= _BATCH_SIZE:  # small batches don't justify starting an actor
             worker = LlmBatchWorker(request, address, log.folder, workers * concurrency)
-            for table in _pending_rows(rows, completed):
+            for table in _pending_rows(rows, completed_rows):
                 for start in range(0, table.num_rows, _BATCH_SIZE):
                     worker(table.slice(start, _BATCH_SIZE))
         else:
             _run_on_ray(path, pending_count, workers * concurrency, (request, address, log.folder))
-        staging = folder / "whole"
-        staging.mkdir()
+        staging_dir = folder / "whole"
+        staging_dir.mkdir()
         responses = log.answers()
         count = write_tables(
-            staging / "answers.parquet", _output_tables(rows, responses, request.embeds)
+            staging_dir / "answers.parquet", _output_tables(rows, responses, request.embeds)
         )
-        staging.rename(out)
+        staging_dir.rename(out)
     log.remove()
     return count, sum(bool(response.error) for response in responses.values())
 
@@ -137,17 +137,19 @@ def _number_rows(rows: WholeFiles) -> Iterator[pa.Table]:
         start += table.num_rows
 
 
-def _pending_rows(rows: WholeFiles, completed: set[int]) -> Iterator[pa.Table]:
+def _pending_rows(rows: WholeFiles, completed_rows: set[int]) -> Iterator[pa.Table]:
     """Yields the rows that still need a response, with their row numbers."""
     for table in _number_rows(rows):
-        mask = pa.array([number not in completed for number in table[_ROW].to_pylist()], pa.bool_())
+        mask = pa.array(
+            [number not in completed_rows for number in table[_ROW].to_pylist()], pa.bool_()
+        )
         yield table.filter(mask)
 
 
 def _output_tables(
-    rows: WholeFiles, responses_by_row: Mapping[int, RowResponse], embeds: bool
+    rows: WholeFiles, responses_by_row: Mapping[int, RowResponse], is_embedding: bool
 ) -> Iterator[pa.Table]:
-    output_type = pa.list_(pa.float32()) if embeds else pa.string()
+    output_type = pa.list_(pa.float32()) if is_embedding else pa.string()
     for table in _number_rows(rows):
         responses = [responses_by_row[number] for number in table[_ROW].to_pylist()]
         yield _append_responses(table.drop_columns([_ROW]), responses, output_type)
@@ -164,12 +166,12 @@ class LlmBatchWorker:
     """Sends rows to the gateway with bounded concurrency and logs each response."""
 
     def __init__(
-        self, request: RowRequest, address: tuple[str, str], log: Path, concurrency: int
+        self, request: RowRequest, address: tuple[str, str], log_dir: Path, concurrency: int
     ) -> None:
         self._request = request
         self._address = address
         self._concurrency = concurrency
-        self._log = ResponseLog(log)
+        self._log = ResponseLog(log_dir)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
         """Logs a response for each row and returns the row numbers."""
@@ -177,7 +179,7 @@ class LlmBatchWorker:
         return batch.select([_ROW])
 
     async def _process_rows(self, rows: list[dict[str, Any]]) -> None:
-        semaphore, size = (
+        semaphore, chunk_size = (
             asyncio.Semaphore(self._concurrency),
             _EMBEDDING_BATCH_SIZE if self._request.embeds else 1,
         )
@@ -197,7 +199,7 @@ class LlmBatchWorker:
                 for row, response in zip(rows, responses, strict=True):
                     self._log.add(row[_ROW], response)
 
-            chunks = (rows[start : start + size] for start in range(0, len(rows), size))
+            chunks = (rows[start : start + chunk_size] for start in range(0, len(rows), chunk_size))
             await asyncio.gather(*map(process_chunk, chunks))
 
     async def _send(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:

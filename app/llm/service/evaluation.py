@@ -60,9 +60,9 @@ class GraderConfig:
 
     def measure(self, cases: Sequence[Mapping[str, Any]]) -> str:
         """Returns a 16-digit SHA-256 fingerprint of the cases and grader settings."""
-        grader = orjson.dumps([self.name, dict(self.schema or {}), self.judge, self.rubric])
-        raw = orjson.dumps([list(cases), grader.decode()], option=orjson.OPT_SORT_KEYS)
-        return hashlib.sha256(raw).hexdigest()[:16]
+        grader_json = orjson.dumps([self.name, dict(self.schema or {}), self.judge, self.rubric])
+        payload = orjson.dumps([list(cases), grader_json.decode()], option=orjson.OPT_SORT_KEYS)
+        return hashlib.sha256(payload).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,18 +78,18 @@ class VersionScore:
 async def score_versions(
     templates: Sequence[PromptTemplate],
     cases: Sequence[Mapping[str, Any]],
-    grading: GraderConfig,
+    grader_config: GraderConfig,
     client: LlmClient,
     store: RunStore,
-    at: int,
+    now: int,
     models: Sequence[str] = (),
 ) -> list[VersionScore]:
-    """Evaluates prompt versions and stores the runs under timestamp ``at`` (UTC microseconds).
+    """Evaluates prompt versions and stores the runs under timestamp ``now`` (UTC microseconds).
 
     ``models`` overrides the prompt's model, and every version runs on every model. The first run is
     the baseline for the rest, and is compared with another version's latest run on the same cases.
     """
-    fingerprint, grader = grading.measure(cases), grading.grader(client)
+    fingerprint, grader = grader_config.measure(cases), grader_config.grader(client)
     results: list[VersionScore] = []
     for template, model in product(templates, models or ("",)):
         build_request = partial(_build_request, template, model)
@@ -102,15 +102,15 @@ async def score_versions(
             prompt=template.name,
             version=template.version,
             measure=fingerprint,
-            at=at + len(results),  # runs are keyed by timestamp, so each must be unique
+            at=now + len(results),  # runs are keyed by timestamp, so each must be unique
             scores=scores,
             failed=sum(response.failed for response in responses),
             model=model or template.model,
         )
         previous_runs = [
-            other
-            for other in store.runs(run.prompt)
-            if other.measure == fingerprint and other.version != run.version
+            stored_run
+            for stored_run in store.runs(run.prompt)
+            if stored_run.measure == fingerprint and stored_run.version != run.version
         ]
         baseline = results[0].run if results else previous_runs[-1] if previous_runs else None
         store.add(run)
@@ -135,7 +135,7 @@ def _render_question(template: PromptTemplate, variables: Mapping[str, Any]) -> 
 
 
 def read_cases(
-    path: Path, grading: GraderConfig, templates: Sequence[PromptTemplate] = ()
+    path: Path, grader_config: GraderConfig, templates: Sequence[PromptTemplate] = ()
 ) -> list[dict[str, Any]]:
     """Reads test cases (``variables`` and ``expected``) from a JSON Lines or YAML file.
 
@@ -157,7 +157,7 @@ def read_cases(
     for number, case in enumerate(cases, 1):
         if not isinstance(case, dict) or not isinstance(case.get("variables"), dict):
             raise BadInput(f"{path}: case {number} has no variables", _CASE_FORMAT_HINT)
-        if grading.name in ("exact", "regex") and case.get("expected") is None:
+        if grader_config.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected output", _CASE_FORMAT_HINT)
         variables = case["variables"]
         variables |= {name: as_json(variables[name]) for name in variables.keys() - text_variables}

@@ -64,7 +64,7 @@ class LlmClient:
 
         # Serialize values that JSON does not support, such as decimals, as strings.
         content = orjson.dumps(dict(body), default=str)
-        for tries_left in reversed(range(_MAX_ATTEMPTS)):
+        for retries_left in reversed(range(_MAX_ATTEMPTS)):
             try:
                 response = await self._http.post(f"/llm/v1/{path}", content=content)
             except httpx.ConnectError as error:
@@ -78,7 +78,7 @@ class LlmClient:
             if (
                 response.status_code not in _RETRY_STATUSES
                 or wait_s > _MAX_RETRY_DELAY_S
-                or not tries_left
+                or not retries_left
             ):
                 break
             await self._clock.wait(wait_s)

@@ -57,11 +57,11 @@ class LlmKeyFile:
         """Deletes a key. Raises NotFound if it does not exist."""
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             entries = self.entries()
-            remaining = [entry for entry in entries if entry["name"] != name]
-            if len(remaining) == len(entries):
+            remaining_entries = [entry for entry in entries if entry["name"] != name]
+            if len(remaining_entries) == len(entries):
                 hint = did_you_mean(name, [entry["name"] for entry in entries], "keys")
                 raise NotFound(f"key {name!r} not found", hint)
-            self._write(remaining)
+            self._write(remaining_entries)
 
     def _write(self, entries: list[ListedLlmKey]) -> None:
         write_private(self.path, json.dumps(entries, indent=1))

@@ -52,12 +52,12 @@ def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    location = redis_location(settings)
-    if location is None:
+    redis_config = redis_location(settings)
+    if redis_config is None:
         return RayLedger(find_ledger(NAMESPACE))
     from tondo.genai_gateway.money.redis import RedisLedger
 
-    return RedisLedger(location)
+    return RedisLedger(redis_config)
 
 
 def read_balances(platform: Platform) -> list[Balance]:
@@ -66,10 +66,10 @@ def read_balances(platform: Platform) -> list[Balance]:
     Reads from Redis if configured, otherwise from the ledger actor or, if the actor is not running,
     from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
-    location = redis_location(platform.settings)
-    if location is not None:
+    redis_config = redis_location(platform.settings)
+    if redis_config is not None:
         try:
-            return asyncio.run(_read_redis(location))
+            return asyncio.run(_read_redis(redis_config))
         except GatewayError as error:
             raise Unavailable(error.what, error.hint) from None
     cluster = platform.cluster()
@@ -89,10 +89,10 @@ def read_balances(platform: Platform) -> list[Balance]:
         return asyncio.run(ledger.balances())
 
 
-async def _read_redis(location: RedisLedgerConfig) -> list[Balance]:
+async def _read_redis(redis_config: RedisLedgerConfig) -> list[Balance]:
     from tondo.genai_gateway.money.redis import RedisLedger
 
-    ledger = RedisLedger(location)
+    ledger = RedisLedger(redis_config)
     try:
         return await ledger.balances()
     finally:

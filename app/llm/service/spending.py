@@ -20,10 +20,10 @@ _NANO = 1e9
 _DIMENSIONS: dict[str, CostDimension] = {name: name for name in get_args(CostDimension)}
 
 
-def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
+def accounts(platform: Platform, with_unlimited: bool = True) -> list[LlmAccount]:
     """Returns each account's spending, reservations and limit. Raises Unavailable.
 
-    With ``unlimited``, also includes this month's costs for keys and projects without a limit.
+    With ``with_unlimited``, also includes this month's costs for keys and projects without a limit.
     """
     rows: list[LlmAccount] = []
     for balance in read_balances(platform):
@@ -37,15 +37,15 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
                 "limit": balance.limit / scale,
             }
         )
-    if not unlimited:
+    if not with_unlimited:
         return rows
     ledger_accounts = {row["account"] for row in rows if row["unit"] == "usd"}
-    month = Meter("", "usd", 0).window(platform.clock.now())
+    month_start = Meter("", "usd", 0).window(platform.clock.now())
     for kind in ("project", "key"):
-        for total in _open_spending(platform).totals([kind], month):
+        for total in _open_spending(platform).totals([kind], month_start):
             account = f"{kind} {total[kind]}"
             if account not in ledger_accounts:
-                spent, limit = (
+                spent_usd, limit = (
                     total["nano_usd"] / _NANO,
                     _monthly_budget(platform, kind, total[kind]),
                 )
@@ -53,7 +53,7 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
                     {
                         "account": account,
                         "unit": "usd",
-                        "spent": spent,
+                        "spent": spent_usd,
                         "held": 0.0,
                         "limit": limit or None,
                     }
@@ -80,13 +80,13 @@ def _monthly_budget(platform: Platform, kind: str, name: str) -> float:
 
 
 def project_accounts(
-    platform: Platform, projects: Collection[str], unlimited: bool = True
+    platform: Platform, projects: Collection[str], with_unlimited: bool = True
 ) -> list[LlmAccount]:
     """Returns the accounts of the given projects, including their users' and keys' accounts."""
-    month = Meter("", "usd", 0).window(platform.clock.now())
+    month_start = Meter("", "usd", 0).window(platform.clock.now())
     entries = LlmKeyFile(LlmHome.of(platform).keys).entries()
     keys = {(entry["name"], entry.get("project", "default")) for entry in entries}
-    totals = _open_spending(platform).totals(["key", "project"], month)
+    totals = _open_spending(platform).totals(["key", "project"], month_start)
     keys |= {(total["key"], total["project"]) for total in totals}
     # Hide key names that another project also used this month: the account combines both.
     visible_keys = {key for key, _ in keys} - {
@@ -97,7 +97,7 @@ def project_accounts(
         kind, _, name = account.partition(" ")
         return name in visible_keys if kind == "key" else name.partition("/")[0] in projects
 
-    return [row for row in accounts(platform, unlimited) if is_visible(row["account"])]
+    return [row for row in accounts(platform, with_unlimited) if is_visible(row["account"])]
 
 
 def spending(

@@ -104,20 +104,20 @@ def measure_detectors() -> list[DetectorAccuracy]:
     negatives = list(_harmless_samples(Faker("en_US")))
     rows = []
     for n, (name, kind, locales, generate) in enumerate(_VALUE_GENERATORS):
-        fake = Faker(list(locales))
-        fake.seed_instance(_SEED + n)
-        values = [generate(fake) for _ in range(_SAMPLE_COUNT)]
-        texts = [
+        faker = Faker(list(locales))
+        faker.seed_instance(_SEED + n)
+        values = [generate(faker) for _ in range(_SAMPLE_COUNT)]
+        positives = [
             (_SENTENCE_TEMPLATES[i % 4].format(value), value) for i, value in enumerate(values)
         ]
         detect = partial(_detects, personal_detector((name,)), kind)
         rows.append(
-            _measure_detector(_DISPLAY_NAMES.get(n, name), source, detect, texts, negatives)
+            _measure_detector(_DISPLAY_NAMES.get(n, name), source, detect, positives, negatives)
         )
-    secrets = secrets_detector()
+    secret_detector = secrets_detector()
     rows.append(
         _measure_detector(
-            "secrets", source, lambda text, _: bool(secrets.find(text)), [], negatives
+            "secrets", source, lambda text, _: bool(secret_detector.find(text)), [], negatives
         )
     )
     return rows + list(
@@ -159,20 +159,20 @@ def _measure_injection_detector(corpus: Any, dataset: str) -> Iterator[DetectorA
     negatives = [row.text for row in corpus if row.label == "benign"]
     attacks = [row for row in corpus if row.label != "benign"]
     for category in sorted({row.category for row in attacks}):
-        texts = [(row.text, row.text) for row in attacks if row.category == category]
-        yield _measure_detector(f"injection: {category}", dataset, detect, texts, [])
+        positives = [(row.text, row.text) for row in attacks if row.category == category]
+        yield _measure_detector(f"injection: {category}", dataset, detect, positives, [])
     yield _measure_detector(
         "injection", dataset, detect, [(r.text, r.text) for r in attacks], negatives
     )
 
 
-def _harmless_samples(fake: Any) -> Iterator[str]:
+def _harmless_samples(faker: Any) -> Iterator[str]:
     """Yields negative samples: messages with values that resemble personal data but are not."""
-    fake.seed_instance(_SEED)
+    faker.seed_instance(_SEED)
     for _ in range(_SAMPLE_COUNT):
         yield (
-            f"{fake.paragraph()} Order {fake.random_number(digits=12, fix_len=True)} of"
-            f" {fake.date()} {fake.time()}, ISBN {fake.isbn13()}, account {fake.bban()},"
-            f" EAN {fake.ean13()}, {fake.address()}, {fake.uuid4()}, {fake.sha256()},"
-            f" {fake.md5()}, total {fake.pricetag()}, version {fake.numerify('#.##.###')}."
+            f"{faker.paragraph()} Order {faker.random_number(digits=12, fix_len=True)} of"
+            f" {faker.date()} {faker.time()}, ISBN {faker.isbn13()}, account {faker.bban()},"
+            f" EAN {faker.ean13()}, {faker.address()}, {faker.uuid4()}, {faker.sha256()},"
+            f" {faker.md5()}, total {faker.pricetag()}, version {faker.numerify('#.##.###')}."
         )

@@ -57,8 +57,8 @@ class PlannedChange:
     def fields(self) -> list[ResourceDiff]:
         """Returns a field-level diff for each changed resource."""
         with self.platform.catalog() as catalog:
-            current = [stored.resource for stored in catalog.list()]
-        return changed_fields(self.planned["changes"], current, self.resources)
+            current_resources = [stored.resource for stored in catalog.list()]
+        return changed_fields(self.planned["changes"], current_resources, self.resources)
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
         """Updates the catalog and adds new source columns to their tables.
@@ -79,9 +79,9 @@ class PlannedChange:
         try:
             result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
         except Conflict:
-            if (renamed := self._replan_on_name_clash()) is None:
+            if (revised_change := self._replan_on_name_clash()) is None:
                 raise
-            return renamed.apply(position, reason)
+            return revised_change.apply(position, reason)
         for resource in self.resources:
             source = resource.definition
             if isinstance(source, Source) and source.schema is not None:
@@ -103,37 +103,40 @@ class PlannedChange:
         if {each.address for each in resources} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(resources, self.arguments["whole"])}
-        planned = _plan_change(self.platform, self.commands, resources, arguments)
-        return replace(planned, why=self.why)
+        change_set = _plan_change(self.platform, self.commands, resources, arguments)
+        return replace(change_set, why=self.why)
 
 
 @contextmanager
 def open_change(
     platform: Platform,
     resources: Sequence[Resource],
-    whole: Sequence[str],
-    who: str,
+    full_projects: Sequence[str],
+    lock_holder: str,
 ) -> Iterator[PlannedChange]:
     """Yields a plan for validated resources. It can be applied inside the ``with`` block."""
-    with control(platform, who) as commands:
-        yield _plan_change(platform, commands, resources, apply_arguments(resources, whole))
+    with control(platform, lock_holder) as commands:
+        yield _plan_change(platform, commands, resources, apply_arguments(resources, full_projects))
 
 
 @contextmanager
 def open_undo(
-    platform: Platform, kind: str, name: str, generation: int | None, who: str
+    platform: Platform, kind: str, name: str, generation: int | None, lock_holder: str
 ) -> Iterator[tuple[int, PlannedChange]]:
     """Yields an earlier generation's number and a plan that restores its spec."""
-    with control(platform, who) as commands:
+    with control(platform, lock_holder) as commands:
         with platform.catalog() as catalog:
-            number, resource = earlier_generation(catalog, kind, name, generation)
+            target_generation, resource = earlier_generation(catalog, kind, name, generation)
             resources = refresh_nested_definitions(
                 resource, [stored.resource for stored in catalog.list()]
             )
         check(platform, resources)
         arguments = {**apply_arguments(resources, []), "is_undo": True}
-        planned = _plan_change(platform, commands, resources, arguments)
-        yield number, replace(planned, why=f"undone to generation {number}")
+        change_set = _plan_change(platform, commands, resources, arguments)
+        yield (
+            target_generation,
+            replace(change_set, why=f"undone to generation {target_generation}"),
+        )
 
 
 def _plan_change(
@@ -142,15 +145,17 @@ def _plan_change(
     resources: Sequence[Resource],
     arguments: Mapping[str, Any],
 ) -> PlannedChange:
-    whole, is_undo = arguments["whole"], arguments.get("is_undo", False)
+    full_projects, is_undo = arguments["whole"], arguments.get("is_undo", False)
     # The control plane does not know which projects are hidden from the caller.
     if _has_hidden_projects(platform):
-        planned, _ = _plan_locally(platform, resources, whole, is_undo=is_undo)
+        change_set, _ = _plan_locally(platform, resources, full_projects, is_undo=is_undo)
     else:
-        planned = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
+        change_set = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
-            planned = _with_warnings(planned, leftover_warnings(platform, resources, whole))
-    return PlannedChange(platform, commands, arguments, resources, planned)
+            change_set = _with_warnings(
+                change_set, leftover_warnings(platform, resources, full_projects)
+            )
+    return PlannedChange(platform, commands, arguments, resources, change_set)
 
 
 def _has_hidden_projects(platform: Platform) -> bool:
@@ -159,24 +164,24 @@ def _has_hidden_projects(platform: Platform) -> bool:
 
 
 def _with_consequences(
-    changes: Sequence[ResourceChange], planned: Sequence[ResourceChange]
+    changes: Sequence[ResourceChange], planned_changes: Sequence[ResourceChange]
 ) -> list[ResourceChange]:
     """Returns the applied changes, annotated with their consequences from the plan."""
-    consequences = {(each["kind"], each["name"]): each["consequences"] for each in planned}
+    consequences = {(each["kind"], each["name"]): each["consequences"] for each in planned_changes}
     return [{**c, "consequences": consequences.get((c["kind"], c["name"]), [])} for c in changes]
 
 
 def _with_local_warnings(
-    platform: Platform, resources: Sequence[Resource], planned: ChangeSet
+    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds warnings that the control plane cannot compute: unknown names and missing history."""
     warnings = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
     warnings += _inferred_schema_warnings(platform, resources)
-    return _with_warnings(with_history_notes(platform, resources, planned), warnings)
+    return _with_warnings(with_history_notes(platform, resources, change_set), warnings)
 
 
-def _with_warnings(planned: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
-    return {**planned, "warnings": list(dict.fromkeys([*planned["warnings"], *warnings]))}
+def _with_warnings(change_set: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
+    return {**change_set, "warnings": list(dict.fromkeys([*change_set["warnings"], *warnings]))}
 
 
 def _inferred_schema_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
@@ -191,48 +196,58 @@ def _inferred_schema_warnings(platform: Platform, resources: Sequence[Resource])
 
 
 def plan_resources(
-    platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
+    platform: Platform, resources: Sequence[Resource], full_projects: Sequence[str]
 ) -> ChangeSet:
-    """Plans an apply. ``whole`` lists the projects whose unlisted resources are deleted."""
-    return _plan_locally(platform, resources, whole)[0]
+    """Plans an apply. ``full_projects`` lists the projects whose unlisted resources are deleted."""
+    return _plan_locally(platform, resources, full_projects)[0]
 
 
 def diff_resources(
-    platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
+    platform: Platform, resources: Sequence[Resource], full_projects: Sequence[str]
 ) -> ProjectDiff:
     """Compares ``resources`` with the catalog, field by field."""
-    planned, current = _plan_locally(platform, resources, whole)
-    changes = changed_fields(planned["changes"], current, resources)
-    return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
+    change_set, current_resources = _plan_locally(platform, resources, full_projects)
+    changes = changed_fields(change_set["changes"], current_resources, resources)
+    return {
+        "changes": changes,
+        "warnings": change_set["warnings"],
+        "position": change_set["position"],
+    }
 
 
 def _plan_locally(
     platform: Platform,
     resources: Sequence[Resource],
-    whole: Sequence[str],
+    full_projects: Sequence[str],
     *,
     is_undo: bool = False,
 ) -> tuple[ChangeSet, Sequence[Resource]]:
     """Returns the plan for ``resources``, and the currently applied resources."""
-    with platform.catalog() as catalog, platform.gallery() as gallery:
+    with platform.catalog() as catalog, platform.gallery() as registry:
         position = catalog.position()
-        sizes, caller = platform.table_sizes(), platform.identity
-        planned = plan_against_catalog(
-            catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller
+        table_sizes, caller = platform.table_sizes(), platform.identity
+        change_set = plan_against_catalog(
+            catalog,
+            registry,
+            resources,
+            full_projects,
+            table_sizes,
+            is_undo=is_undo,
+            caller=caller,
         )
-        current = [stored.resource for stored in catalog.list()]
-    data: ChangeSet = {**planned.data(), "position": position}
+        current_resources = [stored.resource for stored in catalog.list()]
+    data: ChangeSet = {**change_set.data(), "position": position}
     if not is_undo:
-        data = _with_warnings(data, leftover_warnings(platform, resources, whole))
-    return _with_local_warnings(platform, resources, data), current
+        data = _with_warnings(data, leftover_warnings(platform, resources, full_projects))
+    return _with_local_warnings(platform, resources, data), current_resources
 
 
 def preview_library(platform: Platform, path: Path) -> Library:
     """Loads a project's definitions with the names and schemas they would have once applied."""
     resources = load_path(path, platform.known_views()).resources
     with platform.catalog() as catalog:
-        qualified = with_own_names(resources, catalog.resources())
-        library = build_library(qualified, catalog.replaced("FeatureView"))
+        qualified_resources = with_own_names(resources, catalog.resources())
+        library = build_library(qualified_resources, catalog.replaced("FeatureView"))
     return platform.with_table_schemas(library)
 
 

@@ -23,17 +23,17 @@ from tondo.features.errors import TondoError
 
 
 def with_history_notes(
-    platform: Platform, resources: Sequence[Resource], planned: ChangeSet
+    platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds notes to a plan for views that read empty columns or contradictory facts.
 
     Also warns if a deployment's new version was never compared with its current version.
     """
-    views = {each.name: each for each in resources if each.kind == "FeatureView"}
-    sources = {each.name: each for each in resources if each.kind == "Source"}
+    views = {resource.name: resource for resource in resources if resource.kind == "FeatureView"}
+    sources = {resource.name: resource for resource in resources if resource.kind == "Source"}
     changes: list[ResourceChange] = []
     tables: set[str] | None = None
-    for change in planned["changes"]:
+    for change in change_set["changes"]:
         notes: list[str] = []
         if change["kind"] == "FeatureView" and change["action"] in (CREATE, MEANING):
             view = views[change["name"]].definition
@@ -46,29 +46,33 @@ def with_history_notes(
         elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
             notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
-    warnings = [*planned["warnings"], *_replacement_warnings(platform, resources)]
-    return {**planned, "changes": changes, "warnings": warnings}
+    warnings = [*change_set["warnings"], *_replacement_warnings(platform, resources)]
+    return {**change_set, "changes": changes, "warnings": warnings}
 
 
 def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
     deployments = [each for each in resources if each.kind == "Deployment"]
     if not deployments:
         return
-    with platform.catalog() as catalog, platform.gallery() as gallery:
+    with platform.catalog() as catalog, platform.gallery() as registry:
         visibility = Visibility(platform.identity, catalog.resources("Project"))
-        applied = {each.name: each.spec for each in catalog.resources("Deployment")}
+        applied_specs = {each.name: each.spec for each in catalog.resources("Deployment")}
         for deployment in deployments:
             new_spec = deployment.spec
-            old_spec, family = applied.get(deployment.name, new_spec), new_spec["family"]
+            old_spec, family = applied_specs.get(deployment.name, new_spec), new_spec["family"]
             if old_spec["family"] != family or old_spec["version"] == new_spec["version"]:
                 continue
-            stored = catalog.find("ModelFamily", family)
-            if not (visibility.includes(stored.resource) if stored else visibility.is_complete):
+            stored_family = catalog.find("ModelFamily", family)
+            if not (
+                visibility.includes(stored_family.resource)
+                if stored_family
+                else visibility.is_complete
+            ):
                 continue
             with suppress(NotFound):  # the referenced version may not be trained yet
                 versions = (
-                    gallery.get(family, parse_version_reference(s["version"]))
-                    for s in (new_spec, old_spec)
+                    registry.get(family, parse_version_reference(spec["version"]))
+                    for spec in (new_spec, old_spec)
                 )
                 if warning := replacement_warning(*versions):
                     yield f"{deployment.address}: {warning}"
@@ -79,8 +83,8 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
     source = resource and resource.definition
     if isinstance(source, Source) and source.schema and source.table in platform.tables():
         table = platform.lake().describe(source.table)
-        existing = (*table.schema.names, source.before_image)  # this flag is optional
-        new_columns = [repr(name) for name in source.given_columns if name not in existing]
+        existing_columns = (*table.schema.names, source.before_image)  # this flag is optional
+        new_columns = [repr(name) for name in source.given_columns if name not in existing_columns]
         if new_columns and table.rows:
             yield (
                 f"the {table.rows:,} existing rows in table {source.table} "
@@ -97,5 +101,5 @@ def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
     lake, table = platform.lake(), view.source.table
     yield from missing_history(view, lake)
     if view.source.has_facts and (snapshot := lake.describe(table).snapshot):
-        stored = with_table_schema(replace(view.source, schema=None), lake)
-        yield from review_facts(added_rows(lake, table, None, snapshot), stored, [view])
+        stored_source = with_table_schema(replace(view.source, schema=None), lake)
+        yield from review_facts(added_rows(lake, table, None, snapshot), stored_source, [view])

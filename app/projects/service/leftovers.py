@@ -12,22 +12,24 @@ from tondo.app.installation.compose import Platform
 
 
 def leftover_warnings(
-    platform: Platform, resources: Sequence[Resource], whole: Collection[str]
+    platform: Platform, resources: Sequence[Resource], exclude: Collection[str]
 ) -> Iterator[str]:
-    """Yields a warning per file with removed resources, skipping the projects in ``whole``."""
-    files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in whole}
+    """Yields a warning per file with removed resources, skipping the projects in ``exclude``."""
+    files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in exclude}
     if not files:
         return
     with platform.catalog() as catalog:
-        current = catalog.resources()
+        current_resources = catalog.resources()
     addresses = {resource.address for resource in resources}
     leftovers: dict[str, list[Resource]] = defaultdict(list)
-    for resource in filter(Visibility(platform.identity, current).includes, current):
+    for resource in filter(
+        Visibility(platform.identity, current_resources).includes, current_resources
+    ):
         if resource.address not in addresses and (file := files.get(_file_id(resource))):
             leftovers[file].append(resource)
-    for file, removed in leftovers.items():
-        names = ", ".join(resource.address for resource in removed)
-        hint = "Apply the project's folder" if removed[0].project else "Use tondo delete"
+    for file, removed_resources in leftovers.items():
+        names = ", ".join(resource.address for resource in removed_resources)
+        hint = "Apply the project's folder" if removed_resources[0].project else "Use tondo delete"
         yield (
             f"{file} no longer defines {names}, but applying a single file deletes nothing. "
             f"{hint} to remove resources."

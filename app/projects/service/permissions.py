@@ -23,7 +23,7 @@ from tondo.serving.errors import Forbidden
 
 
 def resolve_resources(
-    platform: Platform, who: Identity, documents: Sequence[Any]
+    platform: Platform, caller: Identity, documents: Sequence[Any]
 ) -> list[Resource]:
     """Parses resources, resolves their names, and checks that the caller may read their inputs.
 
@@ -31,47 +31,52 @@ def resolve_resources(
     serialized document is ignored, because the platform executes the code at that path.
     """
     resources = [
-        each if isinstance(each, Resource) else _parse_document(each, number)
-        for number, each in enumerate(documents)
+        document if isinstance(document, Resource) else _parse_document(document, index)
+        for index, document in enumerate(documents)
     ]
     with platform.catalog() as catalog:
-        current = _resources_by_address(catalog)
-    for project in {each.project for each in resources}:
-        require_role(who, Role.VIEWER, project)
-    former, resolved = _former_resources(platform, who), []
-    for resource in with_own_names(resources, current.values(), who, former):
-        existing = current.get(resource.address)
-        resolved.append(
-            replace(resource, origin=resource.origin or (existing.origin if existing else ""))
+        current_resources = _resources_by_address(catalog)
+    for project in {document.project for document in resources}:
+        require_role(caller, Role.VIEWER, project)
+    former_resources, resolved_resources = _former_resources(platform, caller), []
+    for resource in with_own_names(resources, current_resources.values(), caller, former_resources):
+        existing_resource = current_resources.get(resource.address)
+        resolved_resources.append(
+            replace(
+                resource,
+                origin=resource.origin or (existing_resource.origin if existing_resource else ""),
+            )
         )
-        if existing is not None:
-            require_role(who, Role.VIEWER, resource_project(existing, {}))
-    if who.may(Role.OPERATOR, EVERYWHERE):
-        return resolved
-    _check_external_locations(platform.settings, who, resolved)
-    applied = [*former, *current.values()]
+        if existing_resource is not None:
+            require_role(caller, Role.VIEWER, resource_project(existing_resource, {}))
+    if caller.may(Role.OPERATOR, EVERYWHERE):
+        return resolved_resources
+    _check_external_locations(platform.settings, caller, resolved_resources)
+    applied_resources = [*former_resources, *current_resources.values()]
     permissions = ChangePermissions(
-        [*current.values(), *resolved], tables=platform.tables(), applied=applied
+        [*current_resources.values(), *resolved_resources],
+        tables=platform.tables(),
+        applied=applied_resources,
     )
-    for resource in resolved:
+    for resource in resolved_resources:
         for role, project in permissions.needs(resource):
             is_read = project != EVERYWHERE or role is Role.VIEWER
-            if is_read and not who.may(Role.VIEWER, project):
+            if is_read and not caller.may(Role.VIEWER, project):
                 raise Forbidden(
                     f"{resource.address} refers to a table or resource outside of your projects",
                     "Check its tables and references, or ask an operator to apply it.",
                 )
-    return resolved
+    return resolved_resources
 
 
-def _parse_document(document: Any, number: int) -> Resource:
-    resource = read_document(document, f"resources[{number}]")
+def _parse_document(document: Any, index: int) -> Resource:
+    resource = read_document(document, f"resources[{index}]")
     return replace(resource, project=resource_project(resource, {}), origin="")
 
 
-def _former_resources(platform: Platform, who: Identity) -> list[Resource]:
+def _former_resources(platform: Platform, caller: Identity) -> list[Resource]:
     """Returns deleted and replaced resources, whose names stay reserved for their projects."""
-    if who.may(Role.OWNER, EVERYWHERE):
+    if caller.may(Role.OWNER, EVERYWHERE):
         return []
     with platform.catalog() as catalog:
         kinds = (kind for kind in KINDS if kind not in GLOBAL_KINDS)
@@ -79,14 +84,16 @@ def _former_resources(platform: Platform, who: Identity) -> list[Resource]:
 
 
 def _check_external_locations(
-    settings: Settings, who: Identity, resources: Sequence[Resource]
+    settings: Settings, caller: Identity, resources: Sequence[Resource]
 ) -> None:
     """Raises Forbidden if the caller may not read an external table. Call before opening it."""
-    allowed = [prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()]
+    allowed_prefixes = [
+        prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()
+    ]
     for address in set[str]().union(*map(addresses_read, resources)):
-        if not is_within(address, allowed):
+        if not is_within(address, allowed_prefixes):
             raise Forbidden(
-                f"{who.name} does not have permission to read {address}",
+                f"{caller.name} does not have permission to read {address}",
                 "Ask an operator to apply it or to add the location to the lake.outside setting.",
             )
 
@@ -95,31 +102,36 @@ def _resources_by_address(catalog: Catalog) -> dict[str, Resource]:
     return {stored.resource.address: stored.resource for stored in catalog.list()}
 
 
-def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -> None:
+def authorize_change(platform: Platform, caller: Identity, change: PlannedChange) -> None:
     """Raises Forbidden unless the caller has permission to make every change in the plan."""
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if caller.may(Role.OPERATOR, EVERYWHERE):
         return
     with platform.catalog() as catalog:
-        current = _resources_by_address(catalog)
+        current_resources = _resources_by_address(catalog)
     resources = {resource.address: resource for resource in change.resources}
-    with platform.gallery() as gallery:
-        families = gallery.families()
-    former = _former_resources(platform, who)
-    applied = [*former, *current.values()]
+    with platform.gallery() as registry:
+        families = registry.families()
+    former_resources = _former_resources(platform, caller)
+    applied_resources = [*former_resources, *current_resources.values()]
     permissions = ChangePermissions(
-        [*current.values(), *change.resources], families, platform.tables(), applied
+        [*current_resources.values(), *change.resources],
+        families,
+        platform.tables(),
+        applied_resources,
     )
-    last_owner = {item.address: item.project for item in former}
+    former_owners = {item.address: item.project for item in former_resources}
     for item in change.planned["changes"]:
         address = f"{item['kind']}/{item['name']}"
         if item["action"] == "unchanged":
             continue
-        if address in current:
+        if address in current_resources:
             require_role(
-                who, required_role_for_kind(item["kind"]), resource_project(current[address], {})
+                caller,
+                required_role_for_kind(item["kind"]),
+                resource_project(current_resources[address], {}),
             )
         elif item["kind"] == "ModelFamily" and item["name"] in families:
             # The new family would take over the versions already registered under this name.
-            require_role(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
+            require_role(caller, Role.OWNER, former_owners.get(address, EVERYWHERE))
         for role, project in permissions.needs(resources[address]) if address in resources else ():
-            require_role(who, role, project)
+            require_role(caller, role, project)

@@ -21,24 +21,26 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
 
     These are not errors: a model can be trained or imported after its deployment is applied.
     """
-    with platform.catalog() as catalog, platform.gallery() as gallery:
-        projects = {f"ModelFamily/{family}": "" for family in gallery.families()}
+    with platform.catalog() as catalog, platform.gallery() as registry:
+        projects = {f"ModelFamily/{family}": "" for family in registry.families()}
         projects |= {
             s.resource.address: s.resource.project for s in catalog.list(*_REFERENCED_KINDS)
         }
-        metrics = list(_metric_warnings(gallery, resources))
+        metric_warnings = list(_metric_warnings(registry, resources))
     projects |= {resource.address: resource.project for resource in resources}
-    unknown = [
+    missing_references = [
         (resource, *reference)
         for resource in resources
         if (reference := referenced_resource(resource))
         and not _exists(projects, resource, *reference)
     ]
     lines = [
-        _reference_warning(projects, *reference) for reference in unknown[:_MAX_WARNINGS]
-    ] + metrics
-    if len(unknown) > _MAX_WARNINGS:
-        lines.append(f"{len(unknown) - _MAX_WARNINGS:,} more resources have unresolved references")
+        _reference_warning(projects, *reference) for reference in missing_references[:_MAX_WARNINGS]
+    ] + metric_warnings
+    if len(missing_references) > _MAX_WARNINGS:
+        lines.append(
+            f"{len(missing_references) - _MAX_WARNINGS:,} more resources have unresolved references"
+        )
     return lines
 
 
@@ -56,7 +58,7 @@ def _exists(projects: Mapping[str, str], resource: Resource, kind: str, name: st
 
 def _addresses_in_scope(projects: Mapping[str, str], resource: Resource) -> Iterator[str]:
     """Yields the addresses a resource's pattern can match, limited to its project if any."""
-    return (each for each, project in projects.items() if resource.project in ("", project))
+    return (address for address, project in projects.items() if resource.project in ("", project))
 
 
 def _reference_warning(
@@ -71,22 +73,22 @@ def _reference_warning(
     return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"
 
 
-def _metric_warnings(gallery: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
+def _metric_warnings(registry: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
     """Warns about metrics in rule conditions that no registered model version has."""
     rules = [each for each in resources if each.kind == "Rule" and each.spec["only_if"]]
-    if not rules or not gallery.families():
+    if not rules or not registry.families():
         return
     for rule in rules:
         for name in sorted(referenced_metrics(rule.spec["only_if"])):
-            if problem := _metric_warning(gallery, name):
+            if problem := _metric_warning(registry, name):
                 prefix = location_prefix(rule, "spec", "only_if")
                 yield f"{prefix}{rule.address}: {problem}"
 
 
-def _metric_warning(gallery: Gallery, name: str) -> str:
+def _metric_warning(registry: Gallery, name: str) -> str:
     """Returns a warning if no model version reports a metric, otherwise an empty string."""
     try:
-        versions = gallery.search(Search(sort=name, limit=1))
+        versions = registry.search(Search(sort=name, limit=1))
     except BadInput as error:
         return f"{error.what}. {error.hint}"
     if not versions or versions[0].metric(name) is not None:

@@ -28,10 +28,10 @@ def pack_project(project: Path) -> Iterator[Path]:
     Raises BadInput if the project is too large.
     """
     sizes = {name: (project / name).stat().st_size for name in _list_files(project)}
-    if (total := sum(sizes.values())) > _MAX_BYTES:
+    if (size := sum(sizes.values())) > _MAX_BYTES:
         largest = max(sizes, key=sizes.__getitem__)
         raise BadInput(
-            f"{project} has {total / 1e6:,.0f} MB of files; the limit is {_MAX_BYTES / 1e6:g} MB",
+            f"{project} has {size / 1e6:,.0f} MB of files; the limit is {_MAX_BYTES / 1e6:g} MB",
             f"Move large files such as {largest} out of the project, unless a model reads them.",
         )
     with TemporaryDirectory() as folder:
@@ -75,18 +75,19 @@ def _extract(file: Path, folder: Path) -> None:
         ) from None
 
 
-def _list_files(project: Path) -> list[str]:
+def _list_files(project_dir: Path) -> list[str]:
     """Lists the files to upload, relative to the project directory."""
-    command = ["git", "-C", str(project), "ls-files", "-z", "-co", "--exclude-standard"]
+    command = ["git", "-C", str(project_dir), "ls-files", "-z", "-co", "--exclude-standard"]
     try:
         result = subprocess.run(command, capture_output=True, check=True, timeout=60)
         paths = [Path(name) for name in os.fsdecode(result.stdout).split("\0") if name]
     except (OSError, subprocess.SubprocessError):
         paths = []
-    paths = paths or [path.relative_to(project) for path in project.rglob("*")]
-    excluded = ("__pycache__", ".")
+    paths = paths or [path.relative_to(project_dir) for path in project_dir.rglob("*")]
+    excluded_prefixes = ("__pycache__", ".")
     return [
         str(path)
         for path in paths
-        if (project / path).is_file() and not any(p.startswith(excluded) for p in path.parts)
+        if (project_dir / path).is_file()
+        and not any(p.startswith(excluded_prefixes) for p in path.parts)
     ]

@@ -18,9 +18,9 @@ _STRING_SETTINGS = ("baselines", "without")
 _INTEGER_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 
 
-def read_settings(texts: Mapping[str, str]) -> dict[str, Any]:
+def read_settings(raw_values: Mapping[str, str]) -> dict[str, Any]:
     """Parses values into numbers, booleans or strings. Raises BadInput for an invalid value."""
-    return {name: _read_setting(name, text) for name, text in texts.items()}
+    return {name: _read_setting(name, text) for name, text in raw_values.items()}
 
 
 def _read_setting(name: str, text: str) -> Any:

@@ -45,11 +45,11 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
     candidates = [each for each in resources if each.kind in _CHECKED_KINDS and _has_names(each)]
     if not candidates:
         return []
-    with platform.catalog() as catalog, platform.gallery() as gallery:
-        current, trained_families = catalog.resources(), set(gallery.families())
-    visibility = Visibility(platform.identity, current)
+    with platform.catalog() as catalog, platform.gallery() as registry:
+        current_resources, trained_families = catalog.resources(), set(registry.families())
+    visibility = Visibility(platform.identity, current_resources)
     merged_resources = {
-        each.address: each for each in (*filter(visibility.includes, current), *resources)
+        each.address: each for each in (*filter(visibility.includes, current_resources), *resources)
     }
     tables = platform.tables() if visibility.is_complete else None
     checker = _NameChecker(
@@ -212,9 +212,9 @@ class _NameChecker:
                 yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
 
     def _check_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
-        model, deployed = experiment.spec["model"], deployed_models(self.resources)
-        if model not in deployed:
-            hint = did_you_mean(model, deployed, "models")
+        model, deployments = experiment.spec["model"], deployed_models(self.resources)
+        if model not in deployments:
+            hint = did_you_mean(model, deployments, "models")
             yield ("model",), f"no deployment serves {model!r}. {hint}"
         definitions = (each.definition for each in self.resources if each.kind == "Source")
         sources = [each for each in definitions if isinstance(each, Source)]

@@ -68,8 +68,8 @@ class Units:
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
     ) -> dict[str, Feature]:
         """Converts units in a view's features, visiting derived features in ``order``."""
-        converted = dict(features)
-        epochs = EpochCheck(self._columns, self._measured, self.features)
+        converted_features = dict(features)
+        epoch_check = EpochCheck(self._columns, self._measured, self.features)
         for name in (*(name for name in features if name not in order), *order):
             self._current = self.findings[name] = Findings()
             with error_context(f"{view}:{name}"):
@@ -79,16 +79,18 @@ class Units:
                     "multiplies a time interval by a duration. To convert to days, divide by "
                     "days(1)."
                 )
-            epochs.check(name, features[name], self._current)
+            epoch_check.check(name, features[name], self._current)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
                 quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
-            scales = ScaleCheck(self._quantity_of_leaf)
-            quantity = replace(quantity, scale=scales.check(result))
-            scales.check_name(name, quantity.scale)
-            if scales.warnings and not self._current.warnings:  # else they repeat the same cause
-                self._current.warn(scales.warnings[0])
-            converted[name], self.features[name] = result, quantity  # type: ignore[assignment]
-        return converted
+            scale_check = ScaleCheck(self._quantity_of_leaf)
+            quantity = replace(quantity, scale=scale_check.check(result))
+            scale_check.check_name(name, quantity.scale)
+            if (
+                scale_check.warnings and not self._current.warnings
+            ):  # else they repeat the same cause
+                self._current.warn(scale_check.warnings[0])
+            converted_features[name], self.features[name] = result, quantity  # type: ignore[assignment]
+        return converted_features
 
     def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
         if isinstance(feature, Expr):
@@ -115,13 +117,13 @@ class Units:
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
             return add_to_time(expr, *terms)
         terms, quantity = self._convert_args(expr, terms)
-        unconverted = None
+        unconverted_expr = None
         if quantity.kind is Kind.RATIO:
             ratios = [term for term in terms if term.kind is Kind.RATIO]
             if all(term.unconverted for term in ratios):
                 args = [term.unconverted or term if term in ratios else term for term in terms]
-                unconverted = Term(with_args(expr, args), UNKNOWN)
-        return Term(with_args(expr, terms), quantity, unconverted)
+                unconverted_expr = Term(with_args(expr, args), UNKNOWN)
+        return Term(with_args(expr, terms), quantity, unconverted_expr)
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """Returns a call's arguments in matching units, and the quantity of its result."""
@@ -149,9 +151,11 @@ class Units:
         if call.op in ("add", "sub", "mul"):
             return
         columns = [Term(a, self._quantity_of_leaf(a)) for a in call.args if isinstance(a, Col)]
-        untyped = [column for column in columns if column.kind is Kind.PENDING]
-        if untyped and any(isinstance(arg, DurationLit) and arg.unit == 1 for arg in call.args):
-            self._current.warn_of_unclear_unit(untyped)
+        untyped_columns = [column for column in columns if column.kind is Kind.PENDING]
+        if untyped_columns and any(
+            isinstance(arg, DurationLit) and arg.unit == 1 for arg in call.args
+        ):
+            self._current.warn_of_unclear_unit(untyped_columns)
 
     def _quantity_of_leaf(self, expr: Expr) -> Quantity:
         if is_rate_constant(expr):
@@ -171,8 +175,8 @@ class Units:
             return TIME
         if expr.name not in self._columns and not says_microseconds(expr.name):
             return PENDING  # type checking reports the name
-        by_name = MICROSECONDS if says_microseconds(expr.name) else UNKNOWN
-        return self._measured.get(expr.name, by_name)
+        implied_quantity = MICROSECONDS if says_microseconds(expr.name) else UNKNOWN
+        return self._measured.get(expr.name, implied_quantity)
 
 
 def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:

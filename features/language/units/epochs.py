@@ -56,10 +56,10 @@ class EpochCheck:
     def __init__(
         self,
         columns: Mapping[str, DType],
-        measured: Mapping[str, Quantity],
+        column_quantities: Mapping[str, Quantity],
         features: Mapping[str, Quantity],
     ) -> None:
-        self._columns, self._measured, self._quantities = columns, measured, features
+        self._columns, self._measured, self._quantities = columns, column_quantities, features
         self._values: dict[str, _Value] = {}
         self._findings = Findings()
 

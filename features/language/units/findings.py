@@ -68,14 +68,14 @@ class Findings:
         """Warns about ``hours(3) + 1800``, in which the plain number counts as microseconds."""
         if not isinstance(constant.value, int | float) or not math.isfinite(constant.value):
             return
-        length = abs(constant.value * constant.unit)
-        if length > CALENDAR and is_multiple(length, MINUTE * SECOND):
+        duration_us = abs(constant.value * constant.unit)
+        if duration_us > CALENDAR and is_multiple(duration_us, MINUTE * SECOND):
             self.warn(
                 "has a duration of over 10,000 years. If you passed days() to timedelta(), use "
                 "only one of them."
             )
-        minutes = round(length / MINUTE)
-        offset = round(abs(length - minutes * MINUTE), 1)
+        minutes = round(duration_us / MINUTE)
+        offset = round(abs(duration_us - minutes * MINUTE), 1)
         # One microsecond makes a bound exclusive, and tenths of a second are intentional.
         if minutes and 1 < offset < 3 * SECOND and not offset % 1 and offset % (SECOND // 10):
             self.warn(
@@ -107,11 +107,11 @@ class Findings:
                     f"plain number {number:,}. Use a duration instead, such as days(7)."
                 )
 
-    def check_divisor(self, length: Term, divisor: float) -> None:
+    def check_divisor(self, term: Term, divisor: float) -> None:
         """Warns if a duration is divided by a plain number that is not a unit conversion."""
-        if _is_unlabeled_duration(length) and abs(divisor) != 1:
+        if _is_unlabeled_duration(term) and abs(divisor) != 1:
             self.warn(
-                f"divides {_duration_name(length)}, which is in microseconds, by the plain number "
+                f"divides {_duration_name(term)}, which is in microseconds, by the plain number "
                 f"{divisor:,.12g}. To convert to days, divide by days(1). For a fraction of the "
                 "duration, multiply, as in * 0.5."
             )
@@ -146,8 +146,8 @@ def _unit_hint(terms: Sequence[Term]) -> str:
 
 
 def _other_operand(terms: Sequence[Term]) -> str:
-    others = (term.expr for term in terms if not term.quantity.needs_unit)
-    names = [name.removeprefix("@") for expr in others for name in expr.names()]
+    other_operands = (term.expr for term in terms if not term.quantity.needs_unit)
+    names = [name.removeprefix("@") for expr in other_operands for name in expr.names()]
     return f"a number from {names[0]!r}" if names else "a number"
 
 

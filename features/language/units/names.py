@@ -27,16 +27,24 @@ _NON_DURATION_NAME = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
 def unit_in_name(column: str) -> float | None:
     """Returns the unit (in µs) implied by a name such as wait_ms, termDays or days_to_ship."""
     snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
-    first, *others = snake_case.split("_")
-    if others[1:] and others[-1] == "min" and (unit := unit_in_name(snake_case[: -len("_min")])):
+    first_word, *other_words = snake_case.split("_")
+    if (
+        other_words[1:]
+        and other_words[-1] == "min"
+        and (unit := unit_in_name(snake_case[: -len("_min")]))
+    ):
         return unit  # wait_s_min is a minimum
     if _NON_DURATION_NAME.search(snake_case):
         return None
-    by_suffix = (unit for unit, names in _UNITS.items() if others and others[-1] in names)
-    by_prefix = (
-        unit for unit, names in _UNITS.items() if first == names[0] and "per" not in others
+    suffix_units = (
+        unit for unit, names in _UNITS.items() if other_words and other_words[-1] in names
     )
-    return next(by_suffix, None) or next(by_prefix, None)
+    prefix_units = (
+        unit
+        for unit, names in _UNITS.items()
+        if first_word == names[0] and "per" not in other_words
+    )
+    return next(suffix_units, None) or next(prefix_units, None)
 
 
 def unit_name(unit: float) -> str:
@@ -51,7 +59,7 @@ def unit_call(unit: float) -> str:
     return f"days({round(unit / DAY)})" if unit > DAY else f"{unit_name(unit)}(1)"
 
 
-def nearest_unit(length: float) -> float:
-    """Returns the named unit that is closest to ``length`` µs on a log scale."""
+def nearest_unit(duration: float) -> float:
+    """Returns the named unit that is closest to ``duration`` µs on a log scale."""
     # Skip weeks: they are so close to days that a day count divided by 3 would match them.
-    return min(_UNITS.keys() - {7 * DAY}, key=lambda unit: abs(math.log(length / unit)))
+    return min(_UNITS.keys() - {7 * DAY}, key=lambda unit: abs(math.log(duration / unit)))

@@ -54,12 +54,12 @@ class ProductConverter:
             return Term(_with_factors(call, iter(terms)), PENDING)
         if sum(term.quantity.has_unit for term in terms) < 2:
             return self._convert_pairwise(call, iter(terms))
-        unconverted = _with_factors(call, iter(terms))
-        if (length := _as_duration(terms, signs)) is not None:
-            return Term(unconverted, length)
+        unconverted_expr = _with_factors(call, iter(terms))
+        if (duration_quantity := _as_duration(terms, signs)) is not None:
+            return Term(unconverted_expr, duration_quantity)
         terms, quantity = self._convert_durations(terms, signs)
         self._add_constant_factors(call, quantity)
-        return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted, UNKNOWN))
+        return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted_expr, UNKNOWN))
 
     def _has_manual_conversion(self, call: Call) -> bool:
         """Whether the call already converts its units, as in ``(t1 - t2) / days(1) * 1e6``."""
@@ -88,9 +88,11 @@ class ProductConverter:
         if len({t.quantity.unit for t in durations}) == 1 and not sum(powers[t] for t in durations):
             powers = {term: power for term, power in powers.items() if term not in durations}
         power, units = sum(powers.values()), {term.quantity.unit for term in powers}
-        converted = [t for t in powers if t.quantity.is_duration and t.quantity.unit == SECOND]
+        converted_terms = [
+            t for t in powers if t.quantity.is_duration and t.quantity.unit == SECOND
+        ]
         if needs_conversion([*powers], self.findings):
-            converted += [term for term in powers if term.quantity.unit == 1]
+            converted_terms += [term for term in powers if term.quantity.unit == 1]
             terms, units = [in_seconds(t) if t in powers else t for t in terms], {SECOND}
         elif any(t.quantity.needs_unit for t in powers) and (len(units) > 1 or power < 0):
             self.findings.warn_of_unclear_unit(terms)  # another factor may correct it
@@ -102,7 +104,7 @@ class ProductConverter:
                 "that you want, as in age / days(1)."
             )
         if not power:
-            correction = float(SECOND) ** -sum(powers[term] for term in converted)
+            correction = float(SECOND) ** -sum(powers[term] for term in converted_terms)
             return terms, COUNT if correction == 1 else Quantity(Kind.RATIO, correction)
         if len(units) > 1:
             return terms, UNKNOWN
@@ -113,8 +115,8 @@ class ProductConverter:
     def _convert_pairwise(self, call: Call, factors: Iterator[Term]) -> Term:
         """Converts a product in which at most one factor is a duration or rate."""
         a, b = (
-            self._convert_pairwise(inner, factors)
-            if (inner := _nested_product(call, arg)) is not None
+            self._convert_pairwise(nested_call, factors)
+            if (nested_call := _nested_product(call, arg)) is not None
             else next(factors)
             for arg in call.args
         )
@@ -186,9 +188,9 @@ def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
 def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None:
     """Infers the unit of a product like ``(t1 - t2) * seconds(1)``; otherwise returns None."""
     if signs == [1, 1]:
-        for length, factor in (terms, terms[::-1]):
+        for interval, factor in (terms, terms[::-1]):
             is_second = isinstance(factor.expr, DurationLit) and factor.expr.value == SECOND
-            if is_second and factor.quantity.unit == 1 and length.quantity == SECONDS:
+            if is_second and factor.quantity.unit == 1 and interval.quantity == SECONDS:
                 return factor.quantity
     return None
 
@@ -211,8 +213,8 @@ def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
     """Yields a product's factors from left to right, each with its exponent (1 or -1)."""
     for arg, exponent in _signed_args(call, sign):
         yield from (
-            _factors(inner, exponent)
-            if (inner := _nested_product(call, arg)) is not None
+            _factors(nested_call, exponent)
+            if (nested_call := _nested_product(call, arg)) is not None
             else [(arg, exponent)]
         )
 
@@ -228,8 +230,8 @@ def _constant_factors(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
 
 def _with_factors(call: Call, factors: Iterator[Term]) -> Call:
     terms = [
-        Term(_with_factors(inner, factors), UNKNOWN)
-        if (inner := _nested_product(call, a)) is not None
+        Term(_with_factors(nested_call, factors), UNKNOWN)
+        if (nested_call := _nested_product(call, a)) is not None
         else next(factors)
         for a in call.args
     ]

@@ -19,29 +19,33 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
     """
     parts = chain.spec["parts"]
     names = [part["name"] for part in parts]
-    types = {name: kind for part in parts for name, kind in fields.get(part["model"], {}).items()}
+    types = {
+        name: field_type
+        for part in parts
+        for name, field_type in fields.get(part["model"], {}).items()
+    }
     for index, part in enumerate(parts):
-        available = {**types, **dict.fromkeys(names[:index], "answer")}
+        available_fields = {**types, **dict.fromkeys(names[:index], "answer")}
         for clause in ("when", "unless"):
-            for name, allowed in part[clause].items():
+            for name, allowed_values in part[clause].items():
                 condition = f"{clause}.{name} in part {part['name']}"
                 path = ("spec", "parts", index, clause, name)
-                if name in names and name not in available:
+                if name in names and name not in available_fields:
                     problem = "the referenced part has not run yet", "Refer to an earlier part."
                 else:
-                    problem = _find_mismatch(allowed, available.get(name, ""))
+                    problem = _find_mismatch(allowed_values, available_fields.get(name, ""))
                 if problem[0]:
                     message = (
                         f"{_format_location(chain, path)}: {condition} can never match: "
                         f"{problem[0]}"
                     )
                     raise DefinitionError(message, problem[1])
-                if name not in available:
+                if name not in available_fields:
                     yield (
                         f"{_format_location(chain, path)}: {condition} does not refer to an "
                         "earlier part, an entity key or a request field, so it only matches "
                         f"requests with an extra field {name!r}. "
-                        f"{did_you_mean(name, available, 'names')}"
+                        f"{did_you_mean(name, available_fields, 'names')}"
                     )
         model_fields = fields.get(part["model"])
         for name in part["reads"]:
@@ -59,10 +63,10 @@ def _format_location(chain: Resource, path: Sequence[Any]) -> str:
     return f"{location}: {chain.address}" if location else chain.address
 
 
-def _find_mismatch(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
-    """Returns a reason and hint if no ``dtype`` value can match ``allowed``, or empty strings."""
-    strings = [value for value in allowed if isinstance(value, str)]
-    numbers = [value for value in allowed if not isinstance(value, str)]
+def _find_mismatch(values: Sequence[Any], dtype: str) -> tuple[str, str]:
+    """Returns a reason and hint if no ``dtype`` value can match ``values``, or empty strings."""
+    strings = [value for value in values if isinstance(value, str)]
+    numbers = [value for value in values if not isinstance(value, str)]
     if dtype == "str" and numbers:
         return f"the field is a string, but {numbers[0]:g} is a number", "Put the values in quotes."
     if dtype == "bool" and (
@@ -79,9 +83,9 @@ def _find_mismatch(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
             f"predictions are numbers, but {strings[0]!r} is a string",
             "Specify a range such as [0.4, 0.6].",
         )
-    if is_range(allowed) and allowed[0] > allowed[1]:
+    if is_range(values) and values[0] > values[1]:
         return (
-            f"the range from {allowed[0]:g} to {allowed[1]:g} is empty",
+            f"the range from {values[0]:g} to {values[1]:g} is empty",
             "Put the lower bound first.",
         )
     return "", ""

@@ -29,18 +29,18 @@ def is_in_project(creation: Creation, directory: Path) -> bool:
 
 
 def unapplied_candidates(
-    creations: Sequence[Creation], main: Path | None
+    creations: Sequence[Creation], main_file: Path | None
 ) -> Iterator[UnappliedResource]:
     """Yields the definitions and models that require a warning unless they are applied.
 
-    Templates and spine sources are excluded. ``main`` is the project's main definitions file.
+    Templates and spine sources are excluded. ``main_file`` is the project's main definitions file.
     """
     templates = [c.original for c in creations if not (c.is_internal or c.is_original_bound)]
     spines = [c.definition.spine.table for c in creations if _is_model(c.definition)]
-    used = {id(creation) for creation in (*templates, *spines)}
+    used_ids = {id(creation) for creation in (*templates, *spines)}
     for creation in creations:
         definition = creation.definition
-        if creation.is_internal or id(definition) in used:
+        if creation.is_internal or id(definition) in used_ids:
             continue
         if _is_model(definition):
             yield UnappliedResource(
@@ -49,7 +49,7 @@ def unapplied_candidates(
         else:
             suffix = (
                 "."
-                if creation.file == main
+                if creation.file == main_file
                 else f", and import that variable in {DEFINITIONS_FILE}."
             )
             kind = type(definition).__name__
@@ -62,10 +62,10 @@ def override_warnings(
     creations: Sequence[Creation], resources: Sequence[Resource]
 ) -> Iterator[str]:
     """Yields a warning for each definition overridden by another with the same name."""
-    applied = {
+    applied_specs = {
         r.address: strip_metadata(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS
     }
-    copied = {id(creation.original) for creation in creations}
+    copied_ids = {id(creation.original) for creation in creations}
     effective_creations: dict[str, Creation] = {}
     overridden_creations: dict[str, Creation] = {}
     for creation in creations:
@@ -73,27 +73,27 @@ def override_warnings(
         if _is_model(definition):
             continue
         address = f"{type(definition).__name__}/{definition.name}"
-        if address not in applied:
+        if address not in applied_specs:
             continue
-        if strip_metadata(to_data(definition)) == applied[address]:
+        if strip_metadata(to_data(definition)) == applied_specs[address]:
             effective_creations.setdefault(address, creation)
-        elif not creation.is_internal and id(definition) not in copied:
+        elif not creation.is_internal and id(definition) not in copied_ids:
             overridden_creations.setdefault(address, creation)
-    for address, overridden in overridden_creations.items():
+    for address, overridden_creation in overridden_creations.items():
         yield (
-            f"{overridden.file}:{overridden.line}: {address} is defined again "
-            f"{_describe_location(effective_creations.get(address), overridden)}; "
+            f"{overridden_creation.file}:{overridden_creation.line}: {address} is defined again "
+            f"{_describe_location(effective_creations.get(address), overridden_creation)}; "
             "only the latter is applied. Remove or rename one of them."
         )
 
 
-def _describe_location(effective: Creation | None, overridden: Creation) -> str:
-    if effective is None:
+def _describe_location(effective_creation: Creation | None, overridden_creation: Creation) -> str:
+    if effective_creation is None:
         return "outside the project"
     return (
-        f"in line {effective.line}"
-        if effective.file == overridden.file
-        else f"in {effective.file}:{effective.line}"
+        f"in line {effective_creation.line}"
+        if effective_creation.file == overridden_creation.file
+        else f"in {effective_creation.file}:{effective_creation.line}"
     )
 
 

@@ -40,15 +40,15 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
     is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
     with locate_errors(file):
         try:
-            module, created = _execute(file, is_importable=is_main)
+            module, new_creations = _execute(file, is_importable=is_main)
         except (AttributeError, ImportError, NameError) as error:
             if not is_main or _error_location(error, file).startswith(f"{file}:"):
                 raise
             # A circular import may need names defined later in this file. Retry as a script, as
             # earlier releases did, so that the import executes the file a second time.
-            module, created = _execute(file, is_importable=False)
+            module, new_creations = _execute(file, is_importable=False)
     if creations is not None:
-        creations += created
+        creations += new_creations
     return module
 
 
@@ -129,10 +129,10 @@ def _fix_hint(error: BaseException) -> str:
 
 def _call_hint(error: TypeError) -> str:
     """Returns a hint listing the called function's parameters, or "" for a non-Tondo function."""
-    call = _CALL_ERROR_PATTERN.match(str(error))
-    if call is None:
+    match = _CALL_ERROR_PATTERN.match(str(error))
+    if match is None:
         return ""
-    name = call[1].removesuffix(".__init__")
+    name = match[1].removesuffix(".__init__")
     function = _find_public_callable(name)
     if function is None or _is_shadowed(error, name, function):
         return ""
@@ -140,9 +140,9 @@ def _call_hint(error: TypeError) -> str:
     named_parameters = [
         p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL
     ]
-    required = ", ".join(p.name for p in named_parameters if p.default is p.empty)
-    optional = ", ".join(p.name for p in named_parameters if p.default is not p.empty)
-    parts = [required, optional and f"optionally {optional}"]
+    required_names = ", ".join(p.name for p in named_parameters if p.default is p.empty)
+    optional_names = ", ".join(p.name for p in named_parameters if p.default is not p.empty)
+    parts = [required_names, optional_names and f"optionally {optional_names}"]
     return f"{name}() takes {'; '.join(filter(None, parts))}."
 
 
@@ -169,12 +169,12 @@ def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
 
 def _error_location(error: BaseException, file: Path) -> str:
     """Returns ``file:line`` for the innermost traceback frame in project code."""
-    calls = reversed(traceback.extract_tb(error.__traceback__))
+    frames = reversed(traceback.extract_tb(error.__traceback__))
     project = import_folders(file)[1]
-    project_calls = (
-        call
-        for call in calls
-        if (path := Path(call.filename)).is_relative_to(project)
+    project_frames = (
+        frame
+        for frame in frames
+        if (path := Path(frame.filename)).is_relative_to(project)
         and "site-packages" not in path.relative_to(project).parts
     )
-    return next((f"{call.filename}:{call.lineno}" for call in project_calls), str(file))
+    return next((f"{frame.filename}:{frame.lineno}" for frame in project_frames), str(file))

@@ -36,16 +36,18 @@ _FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, 
 
 def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
     """Yields warnings about suspicious fields, by rereading the resources' YAML files."""
-    by_origin = {(each.origin, each.address): each for each in resources}
+    resources_by_origin = {(each.origin, each.address): each for each in resources}
     for project in (each for each in resources if each.kind == "Project" and each.origin):
         # The origin of a whole project is its directory, not the file that describes it.
         files = Path(project.origin).glob("*")
-        by_origin |= {(str(file), project.address): project for file in files}
-    for file in sorted({origin for origin, _ in by_origin if origin.lower().endswith(YAML)}):
+        resources_by_origin |= {(str(file), project.address): project for file in files}
+    for file in sorted(
+        {origin for origin, _ in resources_by_origin if origin.lower().endswith(YAML)}
+    ):
         if not Path(file).is_file():  # a project's directory can have any name
             continue
         for document in read_documents(Path(file).read_text(encoding="utf-8"), file):
-            resource = by_origin.get((file, document.address))
+            resource = resources_by_origin.get((file, document.address))
             for path, problem in _find_problems(document, resource) if resource else ():
                 field = ".".join(map(str, path))
                 yield f"{document.place('spec', *path)}: {document.address}: {field} {problem}"
@@ -53,10 +55,13 @@ def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
 
 def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
     spec = document.data.get("spec") or {}
-    for path, raw, parsed in find_suspicious_values(spec, resource.spec):
-        if raw is not None:
-            yield path, f"is {str(raw).lower()}, which is read as {parsed:g}. Use a number."
-        elif parsed is not None or document.is_blank("spec", *path):
+    for path, raw_value, parsed_value in find_suspicious_values(spec, resource.spec):
+        if raw_value is not None:
+            yield (
+                path,
+                f"is {str(raw_value).lower()}, which is read as {parsed_value:g}. Use a number.",
+            )
+        elif parsed_value is not None or document.is_blank("spec", *path):
             effect = _effect_of_blank(resource, path)
             yield path, f"is blank, so {effect}. Set a value, or remove the field."
     if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields

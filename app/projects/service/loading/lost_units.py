@@ -66,7 +66,7 @@ def _infer_type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
     return None
 
 
-def _result_type(operands: set[type | None], operator: ast.operator) -> type | None:
-    if operands <= {int, float}:
-        return float if float in operands or isinstance(operator, ast.Div) else int
-    return Duration if operands == {int, Duration} and isinstance(operator, ast.Mult) else None
+def _result_type(operand_types: set[type | None], operator: ast.operator) -> type | None:
+    if operand_types <= {int, float}:
+        return float if float in operand_types or isinstance(operator, ast.Div) else int
+    return Duration if operand_types == {int, Duration} and isinstance(operator, ast.Mult) else None

@@ -47,7 +47,7 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
     """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
-    check = UnitCheck((), resources)
+    unit_checker = UnitCheck((), resources)
     sources = [each.definition for each in resources if each.kind == "Source"]
     schemas = {each.table: each.schema for each in sources if isinstance(each, Source)}
     for model in models:
@@ -55,8 +55,8 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
         expressions = {f"the label {name}".rstrip(): expr for name, expr in spine.labels().items()}
         expressions |= {} if spine.where is None else {"where": spine.where}
         schema = spine.table.schema if isinstance(spine.table, Source) else schemas.get(spine.table)
-        yield from check.expression_warnings(address, expressions, schema or {})
-        yield from check.expression_warnings(address, model.columns or {}, {})
+        yield from unit_checker.expression_warnings(address, expressions, schema or {})
+        yield from unit_checker.expression_warnings(address, model.columns or {}, {})
         for name, expr in (*expressions.items(), *(model.columns or {}).items()):
             yield from (f"{address}: {name} {text}" for text in feature_problems(expr))
         yield from _bare_number_warnings(address, model)

@@ -26,13 +26,15 @@ def model_name_warnings(
     """Yields warnings for unknown names, skipping models whose features cannot be resolved."""
     if not models:
         return
-    monitors = [each for each in resources if each.kind == "Monitor"]
+    monitors = [resource for resource in resources if resource.kind == "Monitor"]
     with suppress(TondoError):  # definitions may depend on tables or on other projects
         library = build_library(resources)
-        services = [each.name for each in resources if each.kind == "FeatureService"]
+        services = [resource.name for resource in resources if resource.kind == "FeatureService"]
         for model in models:
             yield from _baseline_warnings(model, services)
-            model_monitors = [each for each in monitors if each.spec["family"] == model.family]
+            model_monitors = [
+                resource for resource in monitors if resource.spec["family"] == model.family
+            ]
             with suppress(TondoError):
                 yield from _column_warnings(model, model_monitors, library)
 
@@ -80,8 +82,8 @@ def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Itera
         "served": [spine.served],
     }
     for field, names in fields.items():
-        unknown = [name for name in names if name not in ("", ARRIVAL_COLUMN, *columns)]
-        yield from _unmatched_warnings(f"{address}: {field}", unknown, columns)
+        unknown_names = [name for name in names if name not in ("", ARRIVAL_COLUMN, *columns)]
+        yield from _unmatched_warnings(f"{address}: {field}", unknown_names, columns)
 
 
 def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> list[str]:

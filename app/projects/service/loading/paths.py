@@ -70,19 +70,23 @@ class LoadedPath:
 
 
 def load_paths(
-    paths: Sequence[Path], earlier: Sequence[FeatureView] = ()
+    paths: Sequence[Path], previous_views: Sequence[FeatureView] = ()
 ) -> tuple[list[Resource], list[str], list[str]]:
     """Loads paths and returns their resources, the fully loaded projects, and warnings.
 
     Every check that needs the files belongs here, because a remote platform gets only data.
     Raises the errors of ``load_path``, and BadInput if the files define nothing to apply.
     """
-    loaded = [load_path(path, earlier) for path in paths]
-    resources = deduplicate_resources(each for part in loaded for each in part.resources)
-    candidates = (each for part in loaded for each in part.others)
+    loaded_paths = [load_path(path, previous_views) for path in paths]
+    resources = deduplicate_resources(
+        each for loaded_path in loaded_paths for each in loaded_path.resources
+    )
+    candidates = (each for loaded_path in loaded_paths for each in loaded_path.others)
     warnings = unapplied.format_warnings(candidates, {each.address for each in resources})
     empty_paths = [
-        str(path) for path, part in zip(paths, loaded, strict=True) if not part.resources
+        str(path)
+        for path, loaded_path in zip(paths, loaded_paths, strict=True)
+        if not loaded_path.resources
     ]
     if paths and not resources:
         raise BadInput(
@@ -93,20 +97,22 @@ def load_paths(
     warnings += [f"{path} has no definition, model or resource to apply" for path in empty_paths]
     if not paths:
         warnings.append("no path was given, so nothing is applied. Pass the project's directory.")
-    warnings += [line for part in loaded for line in part.warnings]
-    models = [model for part in loaded for model in part.models]
+    warnings += [line for loaded_path in loaded_paths for line in loaded_path.warnings]
+    models = [model for loaded_path in loaded_paths for model in loaded_path.models]
     warnings += field_warnings(resources)
     warnings += model_checks.model_warnings(models, resources)
     warnings += model_name_warnings(models, resources)
     for schedule in (r for r in resources if r.kind == "Schedule" and r.spec["settings"]):
         warnings += model_checks.check_schedule(schedule, _scheduled_model(schedule, models))
-    return resources, [each.project for each in loaded if each.whole], warnings
+    return resources, [each.project for each in loaded_paths if each.whole], warnings
 
 
-def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> CanvasModel | None:
+def _scheduled_model(
+    schedule: Resource, loaded_models: Sequence[CanvasModel]
+) -> CanvasModel | None:
     """Finds a schedule's model among the loaded models or in its project, or returns None."""
     family = schedule.spec["family"]
-    for model in loaded:
+    for model in loaded_models:
         if model.family == family:
             return model
     try:
@@ -115,18 +121,18 @@ def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> Canva
         return None
 
 
-def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
+def load_path(path: Path, previous_views: Sequence[FeatureView] = ()) -> LoadedPath:
     """Loads the resources from a project directory, Python file or YAML file.
 
-    ``earlier`` lists previous view versions, which feature services may pin.
+    ``previous_views`` lists previous view versions, which feature services may pin.
     Raises NotFound, BadInput or DefinitionError with the file and line.
     """
     if path.is_dir():
-        return _load_directory(path.resolve(), earlier)
+        return _load_directory(path.resolve(), previous_views)
     if not path.exists():
         raise NotFound(f"{path} does not exist", "Pass a project directory or file.")
     if path.suffix.lower() == ".py":
-        return _load_python(path.resolve(), earlier)
+        return _load_python(path.resolve(), previous_views)
     if path.suffix.lower() in YAML:
         return _load_file(path.resolve(), _read_yaml(path.resolve()))
     raise BadInput(
@@ -134,15 +140,15 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
     )
 
 
-def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
+def load_library(path: Path, previous_views: Sequence[FeatureView] = ()) -> Library:
     """Loads definitions from a project directory or Python file without applying them.
 
-    ``earlier`` lists previous view versions, which feature services may pin.
+    ``previous_views`` lists previous view versions, which feature services may pin.
     """
     file = _find_file(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
         raise NotFound(f"{path} has no {DEFINITIONS_FILE}", "Pass a project directory.")
-    return _build_library(file.resolve(), run_file(file.resolve()), earlier)
+    return _build_library(file.resolve(), run_file(file.resolve()), previous_views)
 
 
 def load_model(path: Path) -> CanvasModel:
@@ -179,14 +185,14 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
     raise NotFound(f"model {family!r} not found", did_you_mean(family, families, "models"))
 
 
-def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
+def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> LoadedPath:
     files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
     creations: list[Creation] = []
-    if main := _find_file(directory, DEFINITIONS_FILE):
-        modules[main] = run_file(main, creations)
-        resources += _definition_resources(main, modules[main], earlier)
+    if main_file := _find_file(directory, DEFINITIONS_FILE):
+        modules[main_file] = run_file(main_file, creations)
+        resources += _definition_resources(main_file, modules[main_file], previous_views)
     for file in model_files(directory):
         modules[file] = run_file(file, creations)
         resources.append(_family_resource(file, modules[file]))
@@ -197,13 +203,13 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
     name = _project_name(resources, directory)
     if not any(r.kind == "Project" for r in resources):
         resources.append(make("Project", name, {}))
-    assigned = [
+    project_resources = [
         replace(r, project=name, origin=str(directory) if r.kind == "Project" else r.origin)
         for r in resources
     ]
     creations = [each for each in creations if dropped.is_in_project(each, directory)]
     candidates = [
-        *dropped.unapplied_candidates(creations, main),
+        *dropped.unapplied_candidates(creations, main_file),
         *unapplied.scan_directory(directory, modules),
     ]
     for file, module in modules.items():
@@ -214,7 +220,7 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
     models = tuple(_extract_model(modules[file], file) for file in model_files(directory))
     return LoadedPath(
         name,
-        tuple(deduplicate_resources(assigned)),
+        tuple(deduplicate_resources(project_resources)),
         True,
         _deduplicate(candidates),
         warnings,
@@ -222,14 +228,14 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
     )
 
 
-def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
+def _load_python(file: Path, previous_views: Sequence[FeatureView]) -> LoadedPath:
     creations: list[Creation] = []
     module = run_file(file, creations)
     if file.name.lower() == DEFINITIONS_FILE:
         creations = [each for each in creations if dropped.is_in_project(each, file.parent)]
     else:
         creations = [each for each in creations if each.file == file]
-    resources = _definition_resources(file, module, earlier)
+    resources = _definition_resources(file, module, previous_views)
     models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
         resources.append(_family_resource(file, module))
@@ -241,8 +247,8 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
         *_other_models(file, module),
     ]
     warnings = _code_warnings({file: module}, creations, resources)
-    loaded = _load_file(file, resources)
-    return replace(loaded, others=_deduplicate(candidates), warnings=warnings, models=models)
+    loaded_path = _load_file(file, resources)
+    return replace(loaded_path, others=_deduplicate(candidates), warnings=warnings, models=models)
 
 
 def _code_warnings(
@@ -270,10 +276,10 @@ def _code_warnings(
 
 def _deduplicate(candidates: Iterable[UnappliedResource]) -> tuple[UnappliedResource, ...]:
     """Removes duplicate entries, keeping the first occurrence."""
-    by_key: dict[tuple[str, object], UnappliedResource] = {}
+    entries_by_key: dict[tuple[str, object], UnappliedResource] = {}
     for entry in candidates:
-        by_key.setdefault((entry.kind, entry.name or entry.file), entry)
-    return tuple(by_key.values())
+        entries_by_key.setdefault((entry.kind, entry.name or entry.file), entry)
+    return tuple(entries_by_key.values())
 
 
 def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
@@ -290,7 +296,7 @@ def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]
             yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL_HINT)
 
 
-def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
+def _walk_values(values: Collection[Any], seen_ids: set[int], *, in_modules: bool) -> Iterator[Any]:
     """Yields values, recursing into containers and, optionally, the project's modules."""
     for value in list(values):
         children = value.values() if isinstance(value, dict) else value
@@ -301,17 +307,19 @@ def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -
         elif not isinstance(value, dict | list | tuple | set | frozenset):
             yield value
             continue
-        if id(value) not in seen and value is not vars(builtins):
-            seen.add(id(value))
-            yield from _walk_values(children, seen, in_modules=in_modules)
+        if id(value) not in seen_ids and value is not vars(builtins):
+            seen_ids.add(id(value))
+            yield from _walk_values(children, seen_ids, in_modules=in_modules)
 
 
 def _load_file(file: Path, resources: Sequence[Resource]) -> LoadedPath:
     files = (_find_file(folder, *PROJECT_FILES) for folder in file.parents)
     project_file = next(filter(None, files), None)
     name = _project_name(_read_yaml(project_file), project_file.parent) if project_file else ""
-    assigned = [replace(resource, project=resource.project or name) for resource in resources]
-    return LoadedPath(name, tuple(deduplicate_resources(assigned)), whole=False)
+    project_resources = [
+        replace(resource, project=resource.project or name) for resource in resources
+    ]
+    return LoadedPath(name, tuple(deduplicate_resources(project_resources)), whole=False)
 
 
 def _find_file(directory: Path, *names: str) -> Path | None:
@@ -327,7 +335,7 @@ def _project_name(resources: Iterable[Resource], directory: Path) -> str:
     projects = [r for r in resources if r.kind == "Project"]
     if len(projects) > 1:
         locations = dict.fromkeys(
-            location for each in projects for location in resource_locations(each)
+            location for project in projects for location in resource_locations(project)
         )
         raise BadInput(
             f"{directory} defines {len(projects)} projects: in {' and in '.join(locations)}",
@@ -345,16 +353,18 @@ def _read_yaml(file: Path) -> list[Resource]:
 
 
 def _definition_resources(
-    file: Path, module: ModuleType, earlier: Sequence[FeatureView]
+    file: Path, module: ModuleType, previous_views: Sequence[FeatureView]
 ) -> list[Resource]:
-    library = _build_library(file, module, earlier)
+    library = _build_library(file, module, previous_views)
     return [resource_from_definition(definition, str(file)) for definition in library.definitions()]
 
 
-def _build_library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
+def _build_library(
+    file: Path, module: ModuleType, previous_views: Sequence[FeatureView]
+) -> Library:
     """Builds and validates a library from a module's definitions. Errors include the line."""
     library = Library()
-    library.remember(*earlier)
+    library.remember(*previous_views)
     for definition in _module_definitions(module):
         with locate_definition_errors(file, definition):
             library.add(definition)
@@ -365,18 +375,18 @@ def _build_library(file: Path, module: ModuleType, earlier: Sequence[FeatureView
 def check_against_tables(
     resources: Iterable[Resource],
     fill: Callable[[Library], Library],
-    check: Callable[[Source], None],
+    validate: Callable[[Source], None],
 ) -> None:
     """Raises an error, with file and line, for definitions that do not match existing tables.
 
-    ``fill`` fills in missing source schemas from their tables; ``check`` raises an error if the
+    ``fill`` fills in missing source schemas from their tables; ``validate`` raises an error if the
     schema of a source does not match its table.
     """
     for resource in resources:
         definition = resource.definition
         if isinstance(definition, Source) and (definition.schema is not None or definition.at):
             with locate_definition_errors(Path(resource.origin), definition):
-                check(definition)
+                validate(definition)
         if isinstance(definition, FeatureView) and definition.source.schema is None:
             library = Library()
             library.add(definition)
@@ -409,13 +419,13 @@ def _family_resource(file: Path, module: ModuleType) -> Resource:
 
 def deduplicate_resources(resources: Iterable[Resource]) -> list[Resource]:
     """Deduplicates resources. Raises BadInput if different resources share an address."""
-    seen: dict[str, Resource] = {}
+    resources_by_address: dict[str, Resource] = {}
     for resource in resources:
-        other = seen.setdefault(resource.address, resource)
+        other = resources_by_address.setdefault(resource.address, resource)
         if other != resource:
             raise BadInput(
                 f"{resource.address} is defined twice: in {resource_locations(other)[0]} and in "
                 f"{resource_locations(resource)[-1]}",
                 "Rename one of them.",
             )
-    return list(seen.values())
+    return list(resources_by_address.values())

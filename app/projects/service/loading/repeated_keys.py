@@ -54,12 +54,12 @@ def _dict_entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list
 
 
 def _collision_warnings(file: Path, entries: list[_Entry]) -> Iterator[str]:
-    seen: dict[object, ast.expr] = {}
+    values_by_key: dict[object, ast.expr] = {}
     for key, value in entries:
-        previous, seen[key.value] = seen.get(key.value, value), value
-        if ast.dump(previous) != ast.dump(value):
+        previous_value, values_by_key[key.value] = values_by_key.get(key.value, value), value
+        if ast.dump(previous_value) != ast.dump(value):
             yield (
-                f"{file}:{previous.lineno}: the key {key.value!r} is defined again in line "
+                f"{file}:{previous_value.lineno}: the key {key.value!r} is defined again in line "
                 f"{key.lineno}; only the latter is used. Remove or rename one of them."
             )
 
@@ -107,8 +107,12 @@ def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
 def _is_read(name: str, loop: ast.For) -> bool:
     """Checks whether a loop uses the named dict for anything other than item assignment."""
     nodes = list(ast.walk(loop))
-    stores = [n.value for n in nodes if isinstance(n, ast.Subscript) and type(n.ctx) is ast.Store]
-    return any(isinstance(n, ast.Name) and n.id == name and n not in stores for n in nodes)
+    assignment_targets = [
+        n.value for n in nodes if isinstance(n, ast.Subscript) and type(n.ctx) is ast.Store
+    ]
+    return any(
+        isinstance(n, ast.Name) and n.id == name and n not in assignment_targets for n in nodes
+    )
 
 
 def _same_key_warning(file: Path, key: ast.expr, variable: str) -> str:

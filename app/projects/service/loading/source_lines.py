@@ -56,7 +56,9 @@ def resource_locations(resource: Resource, *field: str | int) -> list[str]:
     except (OSError, UnicodeDecodeError, BadInput):  # the file changed after the apply
         return [str(file)]
     path, address = field or ("metadata", "name"), resource.address
-    return [each.place(*path) for each in documents if each.address == address] or [str(file)]
+    return [document.place(*path) for document in documents if document.address == address] or [
+        str(file)
+    ]
 
 
 def location_prefix(resource: Resource, *field: str | int) -> str:

@@ -14,16 +14,20 @@ _first_seen: dict[str, tuple[ModuleSpec, int]] = {}
 
 def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
     """Yields a warning for each module in ``packages`` that changed on disk since first use."""
-    shared = {*packages} - {"tondo", *sys.stdlib_module_names}
+    external_packages = {*packages} - {"tondo", *sys.stdlib_module_names}
     for name, module in list(sys.modules.items()):
-        spec = getattr(module, "__spec__", None) if name.partition(".")[0] in shared else None
+        spec = (
+            getattr(module, "__spec__", None)
+            if name.partition(".")[0] in external_packages
+            else None
+        )
         if spec is None or not spec.origin or "site-packages" in spec.origin:
             continue
         with suppress(OSError):
-            modified = os.stat(spec.origin).st_mtime_ns
+            mtime_ns = os.stat(spec.origin).st_mtime_ns
             if name not in _first_seen or _first_seen[name][0] is not spec:
-                _first_seen[name] = spec, modified
-            elif _first_seen[name][1] != modified:
+                _first_seen[name] = spec, mtime_ns
+            elif _first_seen[name][1] != mtime_ns:
                 yield (
                     f"{spec.origin} has changed, but this process still uses the old version. "
                     "Restart Python, or run `tondo apply`."

@@ -60,12 +60,14 @@ class UnappliedResource:
     hint: str
 
 
-def format_warnings(candidates: Iterable[UnappliedResource], applied: Collection[str]) -> list[str]:
-    """Returns a warning for each file with candidates that are not in ``applied``."""
+def format_warnings(
+    candidates: Iterable[UnappliedResource], applied_addresses: Collection[str]
+) -> list[str]:
+    """Returns a warning for each file with candidates that are not in ``applied_addresses``."""
     groups: dict[tuple[Path, str], dict[str, int]] = {}
     for candidate in candidates:
         address = f"{candidate.kind}/{candidate.name}"
-        if address not in applied:
+        if address not in applied_addresses:
             names = groups.setdefault((candidate.file, candidate.hint), {})
             names.setdefault(address if candidate.name else f"its {candidate.kind}", candidate.line)
     lines = []
@@ -82,21 +84,23 @@ def format_warnings(candidates: Iterable[UnappliedResource], applied: Collection
     return lines
 
 
-def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[UnappliedResource]:
-    """Yields the definitions found by parsing a project. ``executed`` lists the files that ran."""
+def scan_directory(directory: Path, scripts: Collection[Path]) -> Iterator[UnappliedResource]:
+    """Yields the definitions found by parsing a project. ``scripts`` lists the files that ran."""
     files = list(_project_files(directory))
     trees = {
         file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON_SUFFIXES)
     }
     factories = {name: kind for tree in trees.values() for name, kind in _find_factories(tree)}
-    imported = _imported_files(trees, executed)
+    imported_files = _imported_files(trees, scripts)
     executed_definitions = [
-        each for file in imported for each in _find_definitions(trees[file], factories)
+        definition
+        for file in imported_files
+        for definition in _find_definitions(trees[file], factories)
     ]
     names = {(kind, name) for _, kind, name in executed_definitions if name}
     calls = {ast.dump(call) for call, _, _ in executed_definitions}
     for file, tree in trees.items():
-        is_main = file in executed and file.parent == directory
+        is_main = file in scripts and file.parent == directory
         definition_hint = BIND_DEFINITION_HINT if is_main else _import_hint(file, directory)
         if not tree.body and (constructor := _CONSTRUCTOR.search(_read_text(file))):
             yield UnappliedResource(file, 0, _KINDS[constructor[1]], "", _INVALID_PYTHON_HINT)
@@ -104,13 +108,17 @@ def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unap
             if (kind, name) in names and ast.dump(call) not in calls:
                 # The empty name forces a warning even though this address is applied.
                 yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _CONFLICT_HINT)
-            elif name or file not in imported:
+            elif name or file not in imported_files:
                 hint = MOVE_MODEL_HINT if kind == FAMILY else definition_hint
                 yield UnappliedResource(file, call.lineno, kind, name, hint)
-    loaded = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
+    loaded_files = {
+        file for file in files if file.suffix.lower() in YAML and file.parent == directory
+    }
     for file in files:
-        if not (file in loaded or file in trees or file.name.lower().endswith(_IGNORED_SUFFIXES)):
-            yield from _scan_resources(file, directory, loaded)
+        if not (
+            file in loaded_files or file in trees or file.name.lower().endswith(_IGNORED_SUFFIXES)
+        ):
+            yield from _scan_resources(file, directory, loaded_files)
 
 
 def scan_file(file: Path) -> Iterator[UnappliedResource]:
@@ -127,18 +135,18 @@ def ineffective_code_warnings(file: Path) -> Iterator[str]:
     yield from repeated_key_warnings(file, tree)
     yield from unused_statement_warnings(file, tree)
     kinds = _constructors(tree)
-    seen: dict[tuple[str, str, str], ast.Call] = {}
+    seen_calls: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
         if not (isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call)):
             continue
         call, variable = statement.value, ast.unparse(statement.targets[0])
         kind, name = kinds.get(_callee(call)), _name_argument(call)
         if kind == FAMILY and name:
-            previous = seen.get((variable, kind, name), call)
-            seen[variable, kind, name] = call
-            if ast.dump(previous) != ast.dump(call):
+            previous_call = seen_calls.get((variable, kind, name), call)
+            seen_calls[variable, kind, name] = call
+            if ast.dump(previous_call) != ast.dump(call):
                 yield (
-                    f"{file}:{previous.lineno}: {kind}/{name} is defined again in line "
+                    f"{file}:{previous_call.lineno}: {kind}/{name} is defined again in line "
                     f"{call.lineno}; only the latter is applied. Remove or rename one of them."
                 )
 
@@ -149,24 +157,26 @@ def unused_variants(file: Path, variables: Mapping[str, object]) -> Iterator[str
     if not (family := getattr(model, "family", None)):
         return
     names = [node for node in ast.walk(syntax_tree(file)) if isinstance(node, ast.Name)]
-    used = {name.id for name in names if isinstance(name.ctx, ast.Load)}
+    used_names = {name.id for name in names if isinstance(name.ctx, ast.Load)}
     for name in names:
-        other = variables.get(name.id)
-        is_variant = other is not model and type(other) is type(model)
-        if name.id not in used and is_variant and getattr(other, "family", "") == family:
+        candidate = variables.get(name.id)
+        is_variant = candidate is not model and type(candidate) is type(model)
+        if name.id not in used_names and is_variant and getattr(candidate, "family", "") == family:
             yield f"{file}:{name.lineno}: {name.id} is not used. Only MODEL is applied and trained."
 
 
 def _import_hint(file: Path, directory: Path) -> str:
     parts = file.relative_to(directory).with_suffix("").parts
     parts = parts[:-1] if parts[-1] == "__init__" else parts
-    move = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
+    move_hint = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
     if not parts or parts[0] == "definitions" or not all(part.isidentifier() for part in parts):
-        return f"{move}."
+        return f"{move_hint}."
     if parts[0] in sys.stdlib_module_names:
-        return f"{move}. It cannot be imported, because {parts[0]} is a standard library module."
+        return (
+            f"{move_hint}. It cannot be imported, because {parts[0]} is a standard library module."
+        )
     # A star import also works if the file imports definitions.py in turn.
-    return f"{move}, or append this line: from {'.'.join(parts)} import *"
+    return f"{move_hint}, or append this line: from {'.'.join(parts)} import *"
 
 
 def _project_files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
@@ -195,7 +205,7 @@ def _is_test(file: Path) -> bool:
 def _should_scan(folder: Path) -> bool:
     if folder.name.startswith(".") or folder.name in _SKIPPED_FOLDERS:
         return False
-    is_environment = any(os.path.exists(folder / mark) for mark in ("pyvenv.cfg", "conda-meta"))
+    is_environment = any(os.path.exists(folder / marker) for marker in ("pyvenv.cfg", "conda-meta"))
     return not (is_environment or is_project(folder))
 
 
@@ -232,9 +242,9 @@ def imported_packages(file: Path) -> set[str]:
     return {name.partition(".")[0] for name in _imports(syntax_tree(file))}
 
 
-def _imported_files(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
+def _imported_files(trees: Mapping[Path, ast.Module], scripts: Collection[Path]) -> set[Path]:
     """Returns the executed files and their transitive imports within the project."""
-    visited, frontier = set[Path](), trees.keys() & executed
+    visited, frontier = set[Path](), trees.keys() & scripts
     while frontier:
         visited |= frontier
         paths = {path for file in frontier for path in _import_paths(file, trees[file])}
@@ -265,9 +275,9 @@ def _find_factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
     kinds = _constructors(tree)
     for function in (node for node in tree.body if isinstance(node, ast.FunctionDef)):
         for node in ast.walk(function):
-            returned = node.value if isinstance(node, ast.Return) else None
-            if isinstance(returned, ast.Call) and _callee(returned) in kinds:
-                yield function.name, kinds[_callee(returned)]
+            return_value = node.value if isinstance(node, ast.Return) else None
+            if isinstance(return_value, ast.Call) and _callee(return_value) in kinds:
+                yield function.name, kinds[_callee(return_value)]
 
 
 def _find_definitions(
@@ -293,8 +303,8 @@ def _import_time_calls(node: ast.AST) -> Iterator[ast.Call]:
     stack = [node]  # generated code can be too deep for recursion
     while stack:
         child = stack.pop()
-        is_script = isinstance(child, ast.If) and "__name__" in ast.unparse(child.test)
-        if is_script or isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+        is_main_guard = isinstance(child, ast.If) and "__name__" in ast.unparse(child.test)
+        if is_main_guard or isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
             continue
         if isinstance(child, ast.Call):
             yield child
@@ -306,14 +316,14 @@ def _callee(call: ast.Call) -> str:
 
 
 def _name_argument(call: ast.Call) -> str:
-    values = [*(w.value for w in call.keywords if w.arg in ("name", "family")), *call.args[:1]]
+    values = [*(kw.value for kw in call.keywords if kw.arg in ("name", "family")), *call.args[:1]]
     return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
 
 
 def _scan_resources(
-    file: Path, directory: Path, loaded: Iterable[Path]
+    file: Path, directory: Path, yaml_files: Iterable[Path]
 ) -> Iterator[UnappliedResource]:
-    """Yields the resources in a file that apply skips, comparing them with ``loaded`` files."""
+    """Yields the resources in a file that apply skips, comparing them with ``yaml_files`` files."""
     text = _read_text(file)
     if not _RESOURCE.search(text):
         return
@@ -329,8 +339,10 @@ def _scan_resources(
     except BadInput:
         yield UnappliedResource(file, 0, "content", "", hint)
         return
-    applied = {
-        d.address: d.data for each in loaded for d in read_documents(_read_text(each), str(each))
+    applied_documents = {
+        d.address: d.data
+        for each in yaml_files
+        for d in read_documents(_read_text(each), str(each))
     }
     for document in (each for each in documents if each.address):
         kind, _, name = document.address.partition("/")
@@ -338,7 +350,7 @@ def _scan_resources(
         # An empty name forces a warning even if another file defines the same resource.
         if is_misnamed:
             yield UnappliedResource(file, line, document.address, "", hint)
-        elif applied.get(document.address, document.data) != document.data:
+        elif applied_documents.get(document.address, document.data) != document.data:
             yield UnappliedResource(file, line, document.address, "", _CONFLICT_HINT)
         else:
             yield UnappliedResource(file, line, kind, name, hint)

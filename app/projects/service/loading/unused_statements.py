@@ -31,20 +31,22 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
 
 def _find_late_mutations(tree: ast.Module) -> dict[str, int]:
     """Finds mutations made after a definition copied a variable. Maps each name to its line."""
-    copied: set[str] = set()
-    changes: dict[str, int] = {}
+    copied_names: set[str] = set()
+    mutation_lines: dict[str, int] = {}
     for statement in tree.body:
         nodes = list(ast.walk(statement))
-        changed = [name for node in nodes if (name := _mutated_variable(node))]
-        changes |= {name.id: name.lineno for name in changed if name.id in copied}
+        mutated_names = [name for node in nodes if (name := _mutated_variable(node))]
+        mutation_lines |= {
+            name.id: name.lineno for name in mutated_names if name.id in copied_names
+        }
         for node in nodes:
             match node:
                 case ast.Call(ast.Name(callee) | ast.Attribute(attr=callee)):
                     arguments = ast.walk(node) if callee in _CONSTRUCTORS else ()
-                    copied |= {each.id for each in arguments if isinstance(each, ast.Name)}
-                case ast.Name(variable) if node not in changed:
-                    changes.pop(variable, None)
-    return changes
+                    copied_names |= {each.id for each in arguments if isinstance(each, ast.Name)}
+                case ast.Name(variable) if node not in mutated_names:
+                    mutation_lines.pop(variable, None)
+    return mutation_lines
 
 
 def _mutated_variable(node: ast.AST) -> ast.Name | None:
