@@ -31,10 +31,12 @@ def backfill(
     Each run's rolling split ends at its scheduled time. Existing versions are skipped.
     """
     plan = current_client().backfill(schedule, span, dry_run=True)
-    times = plan["times"]
+    scheduled_times = plan["times"]
     if not yes:
-        time_range = f"{format_short_time(times[0])} to {format_short_time(times[-1])}"
-        confirm(f"Train {plan['family']} {len(times)} times, for {time_range}?")
+        time_range = (
+            f"{format_short_time(scheduled_times[0])} to {format_short_time(scheduled_times[-1])}"
+        )
+        confirm(f"Train {plan['family']} {len(scheduled_times)} times, for {time_range}?")
     rows = current_client().backfill(schedule, span)["runs"]
     columns: Columns[ScheduleBackfillRun] = {
         "UNTIL": lambda row: format_short_time(row["until"]),

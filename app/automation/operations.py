@@ -34,6 +34,6 @@ def backfill(
     """Trains a model for each past occurrence of a schedule, in order."""
     with usage():
         plan = plan_backfill(platform, schedule, read_span(request.span))
-    times = [format_time(timestamp) for timestamp in plan.times]
+    scheduled_times = [format_time(timestamp) for timestamp in plan.times]
     runs = [] if request.dry_run else [plan.train(timestamp, advance) for timestamp in plan.times]
-    return {"family": plan.spec.family, "times": times, "runs": runs}
+    return {"family": plan.spec.family, "times": scheduled_times, "runs": runs}

@@ -103,8 +103,8 @@ def describe(
         from tondo.app.discovery.service.describe import describe as describe_in
         from tondo.app.discovery.service.search import index_library
 
-        with index_library(library(project)) as features:
-            data = describe_in(features, platform().resolve_reference(ref))
+        with index_library(library(project)) as discovery:
+            data = describe_in(discovery, platform().resolve_reference(ref))
     show_one(data, output, lambda: _format_description(data))
 
 
@@ -130,8 +130,8 @@ def _search_page(
     from tondo.app.discovery.service.index import FeatureFilters
     from tondo.app.discovery.service.search import index_library, search_index
 
-    with index_library(library(project)) as features:
-        return search_index(features, text, FeatureFilters(**filters), limit, offset)
+    with index_library(library(project)) as discovery:
+        return search_index(discovery, text, FeatureFilters(**filters), limit, offset)
 
 
 def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_message: str) -> None:
@@ -145,7 +145,7 @@ def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_messa
     }
     rows = page["features"]
     show_list(rows, columns, output, none=empty_message)
-    if rows and (remaining := page["total"] - offset - len(rows)):
-        note(f"{remaining:,} more not shown: use --offset {offset + len(rows)} or a larger --limit")
+    if rows and (rows_left := page["total"] - offset - len(rows)):
+        note(f"{rows_left:,} more not shown: use --offset {offset + len(rows)} or a larger --limit")
     for remark in page["remarks"]:
         note(remark)

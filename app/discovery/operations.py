@@ -105,35 +105,37 @@ def add_statistics(home: Home, description: FeatureDescription | ViewDescription
         description["statistics"] = statistics
 
 
-def node_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
+def node_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether the caller can access a lineage node."""
-    project_of = subject_project_lookup(platform)
+    lookup_project = subject_project_lookup(platform)
 
     def is_visible(node: str) -> bool:
         addresses = owner_addresses(node)
-        project = next(filter(None, map(project_of, addresses)), "")
-        return not addresses or who.may(Role.VIEWER, project)
+        project = next(filter(None, map(lookup_project, addresses)), "")
+        return not addresses or caller.may(Role.VIEWER, project)
 
     return is_visible
 
 
-def redact_consumers(platform: Platform, who: Identity, description: Description) -> None:
+def redact_consumers(platform: Platform, caller: Identity, description: Description) -> None:
     """Replaces the consumers that the caller cannot access with a count in ``usersElsewhere``."""
-    is_visible, hidden = node_filter(platform, who), 0
+    is_visible, hidden_count = node_filter(platform, caller), 0
     if "services" in description:
         services = description["services"]
         description["services"] = [name for name in services if is_visible(f"service/{name}")]
-        hidden += len(services) - len(description["services"])
+        hidden_count += len(services) - len(description["services"])
     if "models" in description:
         models = description["models"]
         description["models"] = [name for name in models if is_visible(f"model/{name}")]
-        hidden += len(models) - len(description["models"])
+        hidden_count += len(models) - len(description["models"])
     deployments = description["deployments"]
     description["deployments"] = [d for d in deployments if is_visible(f"deployment/{d['name']}")]
-    description["usersElsewhere"] = hidden + len(deployments) - len(description["deployments"])
+    description["usersElsewhere"] = (
+        hidden_count + len(deployments) - len(description["deployments"])
+    )
 
 
 def _projects_by_view(catalog: Catalog) -> Mapping[str, str]:
     """Maps each view's name to its project."""
     views = catalog.resources("FeatureView", "RequestView")
-    return {each.name: each.project for each in views}
+    return {view.name: view.project for view in views}

@@ -229,10 +229,12 @@ class ModelMethods(OperationClient):
             request["classes"] = names
         if model_output:
             request["modelOutput"] = model_output
-        work = operations.import_model
+        operation = operations.import_model
         with model_file(file) as path:
             title, files = f"import {path.name}", {"file": path, "code": project}
-            return as_result(self._work(work, title, files=files, family=family, request=request))
+            return as_result(
+                self._work(operation, title, files=files, family=family, request=request)
+            )
 
     def export_model(self, reference: str, out: str | Path) -> ExportedModel:
         """Exports a model version as a signed file that another installation can import."""

@@ -210,9 +210,11 @@ def compare(
 ) -> None:
     """Compare two versions' metrics and test whether the difference is significant."""
     with usage():
-        left, right = (current_client().model(each) for each in (first, second))
-    names = [f"{version['family']}:{version['version']}" for version in (left, right)]
-    for name, version in zip(names, (left, right), strict=True):
+        first_model, second_model = (
+            current_client().model(reference) for reference in (first, second)
+        )
+    names = [f"{version['family']}:{version['version']}" for version in (first_model, second_model)]
+    for name, version in zip(names, (first_model, second_model), strict=True):
         if version["prunedAt"] is not None:
             note(f"{name} was pruned; showing its recorded metrics.")
     rows = current_client().compare_models(*names)
@@ -227,10 +229,10 @@ def compare(
     except TondoError as error:
         note(f"Could not evaluate both versions on the same rows: {error.what}.")
     else:
-        primary = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
-        primary |= {"low": result["low"], "high": result["high"]}
+        primary_row = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
+        primary_row |= {"low": result["low"], "high": result["high"]}
         columns = {**columns, "95 %": _format_interval}
-        if not result["low"] <= (primary["difference"] or 0) <= result["high"]:
+        if not result["low"] <= (primary_row["difference"] or 0) <= result["high"]:
             note(
                 "The metrics come from different test sets. Only the confidence interval "
                 "was computed on the same rows."
@@ -314,11 +316,11 @@ def prune(
     }
     if output is Output.table:
         show_list(data["versions"], columns, output, none="No versions are old enough to prune.")
-    what = f"{format_count(data['packages'], 'package')} ({data['bytes'] / 1e6:,.1f} MB)"
-    text = f"would delete {what}" if data["packages"] else "nothing to delete"
+    summary = f"{format_count(data['packages'], 'package')} ({data['bytes'] / 1e6:,.1f} MB)"
+    text = f"would delete {summary}" if data["packages"] else "nothing to delete"
     if data["packages"] and not dry_run:
         if not yes:
-            confirm(f"Delete {what}?")
+            confirm(f"Delete {summary}?")
         with progress("prune"):
             data = current_client().prune_models(keep=keep, older_than=older_than)
         text = f"deleted {data['freed'] / 1e6:,.1f} MB"
@@ -344,8 +346,8 @@ def promote(
     if result.get("nothingToDo"):
         say(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
         return
-    previous = "nothing" if result["previous"] is None else f"version {result['previous']}"
-    text = f"{alias} of {result['family']} is now version {result['to']} (was {previous})"
+    old_target = "nothing" if result["previous"] is None else f"version {result['previous']}"
+    text = f"{alias} of {result['family']} is now version {result['to']} (was {old_target})"
     show_one(result, output, lambda: text)
     for remark in result.get("remarks", ()):
         note(f"warning: {remark}")
@@ -506,8 +508,8 @@ def predict(
 
 def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     """Returns the table columns, including PRUNED only if any version was pruned."""
-    pruned: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}
-    return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
+    pruned_column: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}
+    return {**_COLUMNS, **(pruned_column if any(row["prunedAt"] for row in rows) else {})}
 
 
 def _format_import_result(result: TrainingResult | ImportedModel) -> str:
@@ -538,10 +540,12 @@ def _format_variants(result: CompressionResult) -> str:
     lines = [*align_columns([header, *cells]), ""]
     lines += [f"{name}: {reason}" for name, reason in result["notMade"].items()]
     lines.append(result["why"])
-    original, *_ = result["variants"]
-    selected = next(row for row in result["variants"] if row["variant"] == result["picked"])
-    dropped = [name for name in selected["without"] if name not in original["without"]]
-    lines += [f"dropped columns: {', '.join(dropped)}"] if dropped else []
+    original_variant, *_ = result["variants"]
+    selected_variant = next(row for row in result["variants"] if row["variant"] == result["picked"])
+    dropped_columns = [
+        name for name in selected_variant["without"] if name not in original_variant["without"]
+    ]
+    lines += [f"dropped columns: {', '.join(dropped_columns)}"] if dropped_columns else []
     lines += [format_training_result(result["registered"])] if result["registered"] else []
     return "\n".join(lines)
 
@@ -574,9 +578,9 @@ def _format_details(data: ModelDetails) -> str:
 
 def _format_output_type(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
     """Formats a model's output type and its first few output names."""
-    more = f" and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
-    parts = f"{width} numbers" if width else ", ".join(names[:_MAX_NAMES]) + more
-    return f"{kind} ({parts})" if parts else kind
+    overflow_suffix = f" and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
+    description = f"{width} numbers" if width else ", ".join(names[:_MAX_NAMES]) + overflow_suffix
+    return f"{kind} ({description})" if description else kind
 
 
 def _metric_cells(metrics: Sequence[ModelMetric]) -> list[list[str]]:

@@ -145,10 +145,12 @@ def search(
         require_visible(who, platform, {"reference": after})
     if who.may(Role.VIEWER, EVERYWHERE):
         return search_versions(platform, conditions, sort, limit, after)
-    families, rows = projects_by_family(platform), list[ModelSearchHit]()
+    family_projects, rows = projects_by_family(platform), list[ModelSearchHit]()
     while len(rows) < limit:
         page = search_versions(platform, conditions, sort, _PAGE_SIZE, after)
-        rows += [row for row in page if who.may(Role.VIEWER, families.get(row["family"], ""))]
+        rows += [
+            row for row in page if who.may(Role.VIEWER, family_projects.get(row["family"], ""))
+        ]
         if len(page) < _PAGE_SIZE:
             break
         after = f"{page[-1]['family']}:{page[-1]['version']}"
@@ -160,9 +162,11 @@ def versions(platform: Platform, who: Identity, family: str = "") -> list[Listed
     """Lists model versions by family and number, optionally for one family."""
     if family:
         require_visible(who, platform, {"family": family})
-    families = projects_by_family(platform)
+    family_projects = projects_by_family(platform)
     return filter_visible(
-        models.versions(platform, family or None), who, lambda row: families.get(row["family"], "")
+        models.versions(platform, family or None),
+        who,
+        lambda row: family_projects.get(row["family"], ""),
     )
 
 
@@ -185,8 +189,8 @@ def lineage(platform: Platform, reference: str) -> ModelLineage:
 def compare(platform: Platform, reference: str, other: str) -> list[ComparedModelMetric]:
     """Returns the metrics of two versions side by side."""
     with platform.gallery() as gallery:
-        first, second = (find_version(gallery, each) for each in (reference, other))
-    return models.compare(first, second)
+        first_version, second_version = (find_version(gallery, ref) for ref in (reference, other))
+    return models.compare(first_version, second_version)
 
 
 @operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
@@ -316,7 +320,7 @@ def import_model(
     code = request.code and unpack_project(
         platform.settings, who, request.code, folder / "project", project
     )
-    run = RunRequest(
+    run_request = RunRequest(
         family,
         {},
         project=code or None,
@@ -328,7 +332,7 @@ def import_model(
         model_output=request.model_output,
         learned_until=read_as_of(request.learned_until) if request.learned_until else None,
     )
-    return import_file(platform, run, request.trust, advance)
+    return import_file(platform, run_request, request.trust, advance)
 
 
 def _resolve_version(platform: Platform, reference: str) -> ModelVersion:

@@ -93,13 +93,13 @@ class RunMethods(OperationClient):
             resume: Resume the last search with its original options.
             ranges: The search space, such as ``max_depth="2..8"``. Defaults to the model's ranges.
         """
-        search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
-        search |= {"maxTime": format_duration_arg(max_time), "maxCost": max_cost}
+        search_options = {"trials": trials, "method": method, "asha": asha, "resume": resume}
+        search_options |= {"maxTime": format_duration_arg(max_time), "maxCost": max_cost}
         request = {
             "promote": promote,
             "why": why,
             "settings": stringify_values(ranges),
-            "search": search,
+            "search": search_options,
         }
         return self._train_and_wait(model, request, project, local)
 
@@ -140,8 +140,8 @@ class RunMethods(OperationClient):
         advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
         """Trains in this process. ``request`` contains the remaining ``POST /runs`` fields."""
-        what = "the data is remote, so the model cannot be trained in this process"
-        raise Usage(what, "Remove the local option to train on the platform.")
+        message = "the data is remote, so the model cannot be trained in this process"
+        raise Usage(message, "Remove the local option to train on the platform.")
 
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
@@ -186,9 +186,14 @@ class RunMethods(OperationClient):
         self._warn_if_code_differs(model, project)
         if is_local is None:
             is_local = bool(self._why_here(model, request, project))
-        with progress(f"train {model}") as advance:
+        with progress(f"train {model}") as on_progress:
             return self._run_to_completion(
-                model, request, project, advance, is_local=is_local, on_interrupt=self.cancel_run
+                model,
+                request,
+                project,
+                on_progress,
+                is_local=is_local,
+                on_interrupt=self.cancel_run,
             )
 
     def _run_to_completion(
@@ -196,7 +201,7 @@ class RunMethods(OperationClient):
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None,
-        advance: ProgressCallback,
+        on_progress: ProgressCallback,
         *,
         is_local: bool,
         on_interrupt: Callable[[str], object],
@@ -206,12 +211,12 @@ class RunMethods(OperationClient):
         If Ctrl-C interrupts the wait for a job, ``on_interrupt`` is called with the run ID.
         """
         if is_local:
-            return self._train_here(model, request, project, advance)
-        run = self.start_training(model, request, project)
+            return self._train_here(model, request, project, on_progress)
+        run_id = self.start_training(model, request, project)
         try:
-            return self.await_training(run, advance)
+            return self.await_training(run_id, on_progress)
         except KeyboardInterrupt:
-            on_interrupt(run)
+            on_interrupt(run_id)
             raise
 
     def _ended(self, run: RunDetails) -> FinishedRun:
@@ -223,9 +228,9 @@ class RunMethods(OperationClient):
             raise deserialize_error(error["type"], error["what"], error["hint"])
         if run["phase"] in (CANCELLED, FAILED):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
-        missing: ResultOnlyKeys = {}
-        finished: FinishedRun = {**run, **run.get("result", missing)}
-        return as_result(finished)
+        empty_result: ResultOnlyKeys = {}
+        finished_run: FinishedRun = {**run, **run.get("result", empty_result)}
+        return as_result(finished_run)
 
     def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
         """Lists training runs, newest first."""

@@ -74,26 +74,28 @@ class Training(BaseModel):
         Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
     ] = False
 
-    def for_family(self, family: str, project: Path | None, by: str = "") -> RunRequest:
+    def for_family(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
         """Converts this request to a RunRequest. Raises Usage for invalid options.
 
         ``family`` is the family's name as stored in the catalog.
         """
         settings = {name: str(value) for name, value in self.settings.items()}
         with usage():
-            space, fixed = ({}, settings) if self.search is None else read_space(settings)
+            search_space, fixed_settings = (
+                ({}, settings) if self.search is None else read_space(settings)
+            )
             return RunRequest(
                 family=family,
-                settings=fixed,
+                settings=fixed_settings,
                 project=project,
                 promote=self.promote,
                 why=self.why,
-                by=by,
+                by=actor,
                 first=self.first,
                 last=self.last,
                 sample=self.sample,
                 if_new=self.if_new,
-                search=self._search({name: settings[name] for name in space}),
+                search=self._search({name: settings[name] for name in search_space}),
             )
 
     def _search(self, space: Mapping[str, str]) -> SearchPlan | None:
@@ -113,11 +115,11 @@ def list_runs(
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> list[ListedRun]:
     """Lists training runs, newest first."""
-    families = projects_by_family(platform)
+    family_projects = projects_by_family(platform)
 
     def is_listed(run: Resource) -> bool:
         matches_family = family in ("", run.spec["model"])
-        return matches_family and who.may(Role.VIEWER, resource_project(run, families))
+        return matches_family and who.may(Role.VIEWER, resource_project(run, family_projects))
 
     return runs.runs(platform, is_listed, limit)
 
@@ -133,38 +135,40 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts a training run, using uploaded code or the code already on the server."""
     if not who.name and request.code and Path(request.code).is_dir():
         # A local user can pass a project directory without applying its model first.
-        run = build_run_request(platform, request, request.family)
-        run = replace(run, project=Path(request.code))
+        run_request = build_run_request(platform, request, request.family)
+        run_request = replace(run_request, project=Path(request.code))
     else:
         name = _authorize_training(platform, who, request)
         run_id = allocate_run_id(platform, who, name, request.run)
-        run = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
+        run_request = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
     try:
-        if run.project is None:
-            run = replace(run, project=_resolve_project(platform, who, run, request.code))
-        run = replace(run, by=who.name or run.by)
+        if run_request.project is None:
+            run_request = replace(
+                run_request, project=_resolve_project(platform, who, run_request, request.code)
+            )
+        run_request = replace(run_request, by=who.name or run_request.by)
         if request.in_job:
-            check_training_quota(platform, run.family, run.run_id)
-            save_run_request(platform.home.training / run.run_id, run)
+            check_training_quota(platform, run_request.family, run_request.run_id)
+            save_run_request(platform.home.training / run_request.run_id, run_request)
         else:
-            training.start(platform, run)
+            training.start(platform, run_request)
     except TondoError:
         if request.search is None or not request.search.resume:
-            shutil.rmtree(platform.home.training / run.run_id, ignore_errors=True)
+            shutil.rmtree(platform.home.training / run_request.run_id, ignore_errors=True)
         raise
-    return {"run": run.run_id}
+    return {"run": run_request.run_id}
 
 
-def _authorize_training(platform: Platform, who: Identity, request: Training) -> str:
+def _authorize_training(platform: Platform, caller: Identity, request: Training) -> str:
     """Checks permission to train the family and returns its stored name.
 
     Raises NotFound or Forbidden.
     """
-    name = scope_to_caller(platform, who).called("ModelFamily", request.family)
-    require_visible(who, platform, {"family": name})
+    name = scope_to_caller(platform, caller).called("ModelFamily", request.family)
+    require_visible(caller, platform, {"family": name})
     with platform.catalog() as catalog:
         project = catalog.get("ModelFamily", name).resource.project
-    require_role(who, Role.OWNER if request.promote else Role.DEVELOPER, project)
+    require_role(caller, Role.OWNER if request.promote else Role.DEVELOPER, project)
     return name
 
 
@@ -172,39 +176,43 @@ def build_run_request(
     platform: Platform, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
     """Builds a run request and assigns its ID. A resumed search reuses its ID."""
-    run = request.for_family(family, project)
+    run_request = request.for_family(family, project)
     if request.search is not None and request.search.resume:
         with usage():
-            return training.resume_search(platform, run)
+            return training.resume_search(platform, run_request)
     if request.run and (platform.home.training / request.run).exists():
         raise Conflict(f"run {request.run} already exists", "Choose a different run ID.")
-    return replace(run, run_id=request.run or new_run_id(family))
+    return replace(run_request, run_id=request.run or new_run_id(family))
 
 
-def _resolve_project(platform: Platform, who: Identity, run: RunRequest, archive: str) -> Path:
+def _resolve_project(
+    platform: Platform, caller: Identity, run_request: RunRequest, archive: str
+) -> Path:
     """Returns the model's project folder, unpacking the upload ``archive`` if there is one."""
     with platform.catalog() as catalog:
-        family = catalog.get("ModelFamily", run.family).resource
-    latest = latest_uploaded_project(platform, family.name)
+        family = catalog.get("ModelFamily", run_request.family).resource
+    latest_upload = latest_uploaded_project(platform, family.name)
     if archive:
-        alternative = ""
-        if family.origin or latest:
-            alternative = (
+        alternative_hint = ""
+        if family.origin or latest_upload:
+            alternative_hint = (
                 "To train with the previously applied code, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
-        folder = project_upload_dir(platform.home, run.run_id)
-        return unpack_project(platform.settings, who, archive, folder, family.project, alternative)
+        folder = project_upload_dir(platform.home, run_request.run_id)
+        return unpack_project(
+            platform.settings, caller, archive, folder, family.project, alternative_hint
+        )
     if family.origin:
         return project_of(Path(family.origin))
-    if latest is not None:
-        return latest
-    what = f"the code for model {family.name} is not on the server"
+    if latest_upload is not None:
+        return latest_upload
+    message = f"the code for model {family.name} is not on the server"
     try:
-        authorize_code_upload(platform.settings, who, family.project)
+        authorize_code_upload(platform.settings, caller, family.project)
     except Forbidden as refusal:
-        raise NotFound(f"{what}, and you lack permission to upload it", refusal.hint) from None
-    raise NotFound(what, "Run tondo train in the project's folder to upload the code.")
+        raise NotFound(f"{message}, and you lack permission to upload it", refusal.hint) from None
+    raise NotFound(message, "Run tondo train in the project's folder to upload the code.")
 
 
 @operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")

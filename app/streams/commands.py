@@ -23,9 +23,13 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
     """
     result = current_client().replay(source)
     lines = [f"replayed {format_count(result['replayed'], 'dead letter')}; {result['left']:,} left"]
-    lines += [f"  {each['messages']:,}: {each['reason']}" for each in result["reasons"]]
-    if others := result["left"] - sum(each["messages"] for each in result["reasons"]):
-        lines.append(f"  {others:,}: other reasons")
+    lines += [
+        f"  {rejection['messages']:,}: {rejection['reason']}" for rejection in result["reasons"]
+    ]
+    if other_count := result["left"] - sum(
+        rejection["messages"] for rejection in result["reasons"]
+    ):
+        lines.append(f"  {other_count:,}: other reasons")
     show_one(result, output, lambda: "\n".join(lines))
 
 

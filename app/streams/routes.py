@@ -25,7 +25,7 @@ def stream(platform: PlatformDep, source: str) -> StreamDetails:
     """Returns the status of a source's stream, with the reasons for its dead letters."""
     with platform.catalog() as catalog:
         definition = catalog.get("Source", source).resource.definition
-    status = next((each for each in streams(platform) if each["source"] == source), None)
+    status = next((entry for entry in streams(platform) if entry["source"] == source), None)
     if status is None or not isinstance(definition, Source):
         raise NotFound(f"source {source} has no stream", "Set stream= in its definition.")
     return {**status, "reasons": dead_letters(platform, definition)}

@@ -38,45 +38,48 @@ class Wait:
 Decision = StartRun | Skip | Wait
 
 
-def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) -> Decision:
-    """Decides whether to start the run scheduled for ``due`` (UTC µs).
+def decide_by_time(spec: ScheduleSpec, due_at: int | None, active_run: str, now: int) -> Decision:
+    """Decides whether to start the run scheduled for ``due_at`` (UTC µs).
 
-    ``running`` is the ID of the schedule's active run, if any. A schedule's runs never overlap.
+    ``active_run`` is the ID of the schedule's active run, if any. A schedule's runs never overlap.
     """
-    if running:
-        return Wait(f"run {running} has not finished")
-    if due is None:
+    if active_run:
+        return Wait(f"run {active_run} has not finished")
+    if due_at is None:
         return Wait("no cron expression is set")
-    if now < due:
-        return Wait(f"the next run is at {format_time(due)}")
-    last_due = latest_time(spec.cron, spec.timezone, due, now)
-    if now - last_due < MISSED_AFTER:
-        return StartRun(f"a run was due at {format_time(last_due)}")
-    missed = f"the run at {format_time(last_due)} was missed"
+    if now < due_at:
+        return Wait(f"the next run is at {format_time(due_at)}")
+    last_due_at = latest_time(spec.cron, spec.timezone, due_at, now)
+    if now - last_due_at < MISSED_AFTER:
+        return StartRun(f"a run was due at {format_time(last_due_at)}")
+    missed_reason = f"the run at {format_time(last_due_at)} was missed"
     if spec.missed == "skip":
-        return Skip(f"{missed}; the schedule skips missed runs")
-    return StartRun(f"{missed}; starting a catch-up run")
+        return Skip(f"{missed_reason}; the schedule skips missed runs")
+    return StartRun(f"{missed_reason}; starting a catch-up run")
 
 
 def decide_by_changes(
     spec: ScheduleSpec,
-    last_started: int | None,
-    changes: Mapping[str, int],
+    last_started_at: int | None,
+    change_times: Mapping[str, int],
     now: int,
-    last_trained: int | None = None,
+    last_trained_at: int | None = None,
 ) -> Decision:
     """Decides whether input changes should trigger a run. Timestamps are UTC µs.
 
-    ``changes`` maps watched tables and models to change times. ``last_started`` is the start of the
-    latest run, and ``last_trained`` is the start of the latest run that was not killed.
+    ``change_times`` maps watched tables and models to change times. ``last_started_at`` is the
+    start of the latest run, and ``last_trained_at`` is the start of the latest run that was not
+    killed.
     """
-    if last_started is None:
+    if last_started_at is None:
         return StartRun("the schedule has never run")
     changed_inputs = [
-        name for name, at in changes.items() if last_trained is None or at > last_trained
+        name
+        for name, changed_at in change_times.items()
+        if last_trained_at is None or changed_at > last_trained_at
     ]
     if not changed_inputs:
         return Wait("nothing has changed since the last run")
-    if now < last_started + spec.cool_down:
-        return Wait(f"cooling down until {format_time(last_started + spec.cool_down)}")
+    if now < last_started_at + spec.cool_down:
+        return Wait(f"cooling down until {format_time(last_started_at + spec.cool_down)}")
     return StartRun(f"{', '.join(changed_inputs)} changed")

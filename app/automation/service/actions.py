@@ -76,63 +76,85 @@ class RuleActions:
 
     def _promote(self, rule: Resource, firing: Firing) -> str:
         summary = f"the version is now {firing.alias}"
-        moves = self.gallery.entries(after=firing.moves)
-        if any((move.actor, move.action) == (rule.address, "move_alias") for move in moves):
+        audit_entries = self.gallery.entries(after=firing.moves)
+        if any(
+            (entry.actor, entry.action) == (rule.address, "move_alias") for entry in audit_entries
+        ):
             return summary
         version = self.gallery.get(firing.family, firing.version)
-        current = aliases_of(self.gallery.history(firing.family)).get(firing.alias)
-        if current == firing.version:
+        current_version = aliases_of(self.gallery.history(firing.family)).get(firing.alias)
+        if current_version == firing.version:
             return f"the version was already {firing.alias}"
-        if current is not None and current > firing.version:
-            raise Conflict(f"{firing.alias} already points to the newer version {current}")
+        if current_version is not None and current_version > firing.version:
+            raise Conflict(f"{firing.alias} already points to the newer version {current_version}")
         self._check_not_reverted(firing, firing.alias)
         if firing.alias == CHAMPION:
             self._check_passed_gates(version)
-        audit = {"actor": rule.address, "reason": firing.why}
-        self.gallery.move_alias(firing.family, firing.alias, firing.version, current, **audit)
-        replaced = [current] if firing.alias == CHAMPION and current is not None else []
-        return self._with_warnings(summary, version, replaced)
+        audit_fields = {"actor": rule.address, "reason": firing.why}
+        self.gallery.move_alias(
+            firing.family, firing.alias, firing.version, current_version, **audit_fields
+        )
+        replaced_versions = (
+            [current_version] if firing.alias == CHAMPION and current_version is not None else []
+        )
+        return self._with_warnings(summary, version, replaced_versions)
 
     def _deploy(self, rule: Resource, firing: Firing) -> str:
         """Updates the deployments that are pinned to a version number."""
         deployments = self._deployments(rule, firing)
         references = {
-            each.address: parse_version_reference(each.spec["version"]) for each in deployments
+            deployment.address: parse_version_reference(deployment.spec["version"])
+            for deployment in deployments
         }
-        numbers = {name: number for name, number in references.items() if isinstance(number, int)}
-        pinned = [each for each in deployments if each.address in numbers]
-        if not pinned:
+        pinned_versions = {
+            name: number for name, number in references.items() if isinstance(number, int)
+        }
+        pinned_deployments = [
+            deployment for deployment in deployments if deployment.address in pinned_versions
+        ]
+        if not pinned_deployments:
             raise Conflict(
                 f"no deployment of {firing.family} is pinned to a version number",
                 "Set version: NUMBER in a deployment, or use the promote action instead.",
             )
-        older = [each for each in pinned if numbers[each.address] < firing.version]
-        to_update = [each for each in older if not self._was_pinned(each, firing)]
-        if older and not to_update:
+        candidates = [
+            deployment
+            for deployment in pinned_deployments
+            if pinned_versions[deployment.address] < firing.version
+        ]
+        targets = [
+            deployment for deployment in candidates if not self._was_pinned(deployment, firing)
+        ]
+        if candidates and not targets:
             raise Conflict(
-                f"{_join_addresses(older)} was reverted from this version to an older one",
+                f"{_join_addresses(candidates)} was reverted from this version to an older one",
                 "To deploy it anyway, set the version number in the deployment.",
             )
         self._check_not_reverted(firing, CHAMPION)
         self._check_passed_gates(self.gallery.get(firing.family, firing.version))
-        if not to_update:
-            return f"{_join_addresses(pinned)} already uses this version or a newer one"
-        changed = [
-            replace(each, spec={**each.spec, "version": firing.version}) for each in to_update
+        if not targets:
+            return f"{_join_addresses(pinned_deployments)} already uses this version or a newer one"
+        updated_deployments = [
+            replace(deployment, spec={**deployment.spec, "version": firing.version})
+            for deployment in targets
         ]
-        self.commands.apply(**apply_arguments(changed, []), actor=rule.address, reason=firing.why)
-        summary, replaced = (
-            f"{_join_addresses(to_update)} was updated to this version",
-            [numbers[d.address] for d in to_update],
+        self.commands.apply(
+            **apply_arguments(updated_deployments, []), actor=rule.address, reason=firing.why
+        )
+        summary, replaced_versions = (
+            f"{_join_addresses(targets)} was updated to this version",
+            [pinned_versions[d.address] for d in targets],
         )
         return self._with_warnings(
-            summary, self.gallery.get(firing.family, firing.version), replaced
+            summary, self.gallery.get(firing.family, firing.version), replaced_versions
         )
 
-    def _with_warnings(self, summary: str, version: ModelVersion, replaced: Iterable[int]) -> str:
+    def _with_warnings(
+        self, summary: str, version: ModelVersion, replaced_versions: Iterable[int]
+    ) -> str:
         """Appends a warning for each replaced version that was not compared with ``version``."""
         messages = [summary]
-        for number in sorted(set(replaced)):
+        for number in sorted(set(replaced_versions)):
             with suppress(NotFound):  # a deployment may name a version that does not exist
                 messages.append(
                     replacement_warning(version, self.gallery.get(version.family, number))
@@ -142,18 +164,24 @@ class RuleActions:
     def _retire(self, rule: Resource, firing: Firing) -> str:
         """Deletes the model family's deployments."""
         deployments = self._deployments(rule, firing)
-        targets = [each for each in deployments if not self._has_retired(rule, firing, each)]
-        addresses = [(each.kind, each.name) for each in targets]
+        targets = [
+            deployment
+            for deployment in deployments
+            if not self._has_retired(rule, firing, deployment)
+        ]
+        addresses = [(deployment.kind, deployment.name) for deployment in targets]
         self.commands.delete_all(addresses, rule.address, firing.why)
         return f"{_join_addresses(targets) or 'no deployment'} was deleted"
 
     def _check_not_reverted(self, firing: Firing, alias: str) -> None:
         """Raises Conflict if the alias was rolled back or removed from this version."""
-        moves = [m for m in self.gallery.history(firing.family) if m.alias == alias]
-        last = next((m for m in reversed(moves) if firing.version in (m.previous, m.to)), None)
-        if last and last.to != firing.version and (last.to or 0) < firing.version:
+        moves = [move for move in self.gallery.history(firing.family) if move.alias == alias]
+        last_move = next(
+            (move for move in reversed(moves) if firing.version in (move.previous, move.to)), None
+        )
+        if last_move and last_move.to != firing.version and (last_move.to or 0) < firing.version:
             raise Conflict(
-                f"{last.actor or 'a user'} removed the {alias} alias from this version",
+                f"{last_move.actor or 'a user'} removed the {alias} alias from this version",
                 f"To promote it anyway: tondo models promote {firing.about} --alias {alias}",
             )
 
@@ -177,17 +205,25 @@ class RuleActions:
 
         If the family belongs to another project, that project's deployments are included.
         """
-        stored = self.catalog.list("Deployment")
-        deployments = [s.resource for s in stored if s.resource.spec["family"] == firing.family]
+        stored_deployments = self.catalog.list("Deployment")
+        deployments = [
+            entry.resource
+            for entry in stored_deployments
+            if entry.resource.spec["family"] == firing.family
+        ]
         if not rule.project:
             return deployments
         family = self.catalog.find("ModelFamily", firing.family)
         projects = {rule.project, family.resource.project if family else ""}
-        return [each for each in deployments if each.project in projects]
+        return [deployment for deployment in deployments if deployment.project in projects]
 
     def _was_pinned(self, deployment: Resource, firing: Firing) -> bool:
         """Returns whether a deployment was previously pinned to the version."""
-        specs = [e.was.spec for e in self.catalog.events("Deployment", deployment.name) if e.was]
+        specs = [
+            event.was.spec
+            for event in self.catalog.events("Deployment", deployment.name)
+            if event.was
+        ]
         past_targets = [
             (spec["family"], parse_version_reference(spec["version"])) for spec in specs
         ]
@@ -204,4 +240,4 @@ class RuleActions:
 
 
 def _join_addresses(resources: Iterable[Resource]) -> str:
-    return ", ".join(each.address for each in resources)
+    return ", ".join(resource.address for resource in resources)

@@ -62,18 +62,18 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     """
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
-        running = catalog.list_by_phase("Run", *ACTIVE_PHASES)
+        active_runs = catalog.list_by_phase("Run", *ACTIVE_PHASES)
     if spec.view:
         hint = f"Run: tondo features materialize {spec.view}"
         raise BadInput(f"Schedule/{schedule} does not train a model", hint)
-    for run in running:
+    for run in active_runs:
         is_same_family = run.resource.spec["model"] == spec.family  # any caller can set why
         if is_same_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name
             hint = f"Wait for it to finish: tondo runs follow {name}"
             raise Conflict(f"scheduled run {name} has not finished", hint)
-    times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
-    if not times:
+    scheduled_times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
+    if not scheduled_times:
         raise BadInput(
             f"Schedule/{schedule} has no scheduled runs in this time range",
             "Check the schedule's cron expression.",
@@ -84,4 +84,4 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             f"{spec.family} has no rolling split, so every run would train on the same data",
             "Use a RollingSplit, whose periods are relative to the run's scheduled time.",
         )
-    return BackfillPlan(platform, schedule, spec, tuple(times))
+    return BackfillPlan(platform, schedule, spec, tuple(scheduled_times))

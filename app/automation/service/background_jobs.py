@@ -52,12 +52,16 @@ class BackgroundJobs:
         """Starts a job. Returns False if a job of the same kind is already running."""
         home, job_kind = self.platform.home, JOB_KINDS[kind]
         matches = (
-            each for each in read_records(home) if (each.kind, each.subject) == (kind, subject)
+            job_record
+            for job_record in read_records(home)
+            if (job_record.kind, job_record.subject) == (kind, subject)
         )
-        previous = next(matches, None)
+        previous_record = next(matches, None)
         # Save the previous job's outcome first: Ray discards it when the job name is reused.
-        record = (previous and self._refresh_record(previous)) or JobRecord(kind, subject)
-        command = [word.format(subject) for word in job_kind.command.split()]
+        record = (previous_record and self._refresh_record(previous_record)) or JobRecord(
+            kind, subject
+        )
+        command = [argument.format(subject) for argument in job_kind.command.split()]
         if not self.jobs.start(kind, job_kind.name.format(subject), command):
             return False
         write_record(home, replace(record, retry=None))
@@ -97,12 +101,12 @@ class BackgroundJobs:
         if record.kind == "snapshot":
             return self.needs_snapshot()
         if record.kind == "rollout":
-            stored = self.catalog.find("Deployment", record.subject)
-            return stored is not None and stored.status.phase in STAGED_ROLLOUT_PHASES
-        stored = self.catalog.find("Experiment", record.subject)
-        if stored is None or stored.status.phase != RUNNING:
+            deployment = self.catalog.find("Deployment", record.subject)
+            return deployment is not None and deployment.status.phase in STAGED_ROLLOUT_PHASES
+        deployment = self.catalog.find("Experiment", record.subject)
+        if deployment is None or deployment.status.phase != RUNNING:
             return False
-        return bool(ExperimentSpec.model_validate(stored.resource.spec).adapt)
+        return bool(ExperimentSpec.model_validate(deployment.resource.spec).adapt)
 
 
 def check_for_stuck_jobs(platform: Platform) -> None:
@@ -111,8 +115,8 @@ def check_for_stuck_jobs(platform: Platform) -> None:
     Only one job of each kind runs at a time, so a hung job blocks all projects.
     """
     cluster, cutoff = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
-    if cluster is not None and (stuck := chores_started_before(cluster, cutoff)):
+    if cluster is not None and (stuck_jobs := chores_started_before(cluster, cutoff)):
         raise Unavailable(
-            f"job {stuck[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
-            f"other jobs of the same kind. To stop it, run: ray job stop {stuck[0]}"
+            f"job {stuck_jobs[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
+            f"other jobs of the same kind. To stop it, run: ray job stop {stuck_jobs[0]}"
         )

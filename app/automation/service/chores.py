@@ -50,28 +50,30 @@ class PeriodicTasks:
     def __init__(
         self,
         clock: Clock,
-        chores: Mapping[str, tuple[int, PeriodicTask]],
-        report: Callable[[str, Exception | None], None] = lambda name, error: None,
+        tasks: Mapping[str, tuple[int, PeriodicTask]],
+        on_result: Callable[[str, Exception | None], None] = lambda name, error: None,
     ) -> None:
         self._clock = clock
-        self._chores = chores
-        self._due = {name: clock.now() + every // 4 for name, (every, _) in chores.items() if every}
-        self.report = report
+        self._chores = tasks
+        self._due = {
+            name: clock.now() + interval // 4 for name, (interval, _) in tasks.items() if interval
+        }
+        self.report = on_result
         self._failures = Counter[str]()
-        for name in chores.keys() - self._due.keys():
-            report(name, None)  # it may have been failing before it was disabled
+        for name in tasks.keys() - self._due.keys():
+            on_result(name, None)  # it may have been failing before it was disabled
 
     def __call__(self) -> Mapping[str, int]:
         """Runs the tasks that are due. Returns ``{name: 1}`` for each task that started work."""
-        started = {}
-        for name, due in self._due.items():
-            now, (interval, chore) = self._clock.now(), self._chores[name]
-            if now < due:
+        started_tasks = {}
+        for name, due_at in self._due.items():
+            now, (interval, task) = self._clock.now(), self._chores[name]
+            if now < due_at:
                 continue
             self._due[name] = now + interval
             try:
-                if chore():
-                    started[name] = 1
+                if task():
+                    started_tasks[name] = 1
             except Exception as error:
                 _log.warning("%s failed to start: %s", name, error)
                 self._due[name] = now + backoff(self._failures[name], _MIN_BACKOFF, interval)
@@ -80,7 +82,7 @@ class PeriodicTasks:
             else:
                 del self._failures[name]
                 self.report(name, None)
-        return started
+        return started_tasks
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +100,23 @@ class MonitorScheduler:
     def __call__(self) -> bool:
         """Starts the most overdue check. Returns whether a job started."""
         now = self.clock.now()
-        times = [(_next_check_time(monitor), monitor) for monitor in self.catalog.list("Monitor")]
-        due = [monitor for time, monitor in sorted(times, key=itemgetter(0)) if time <= now]
-        if not due:
+        check_times = [
+            (_next_check_time(monitor), monitor) for monitor in self.catalog.list("Monitor")
+        ]
+        due_monitors = [
+            monitor for due_at, monitor in sorted(check_times, key=itemgetter(0)) if due_at <= now
+        ]
+        if not due_monitors:
             return False
-        quick_checks = [each for each in due[1:] if _is_quick(each)] if _is_quick(due[0]) else []
-        names = [each.resource.name for each in (due[0], *quick_checks[: _MONITOR_BATCH_SIZE - 1])]
+        quick_checks = (
+            [candidate for candidate in due_monitors[1:] if _is_quick(candidate)]
+            if _is_quick(due_monitors[0])
+            else []
+        )
+        names = [
+            candidate.resource.name
+            for candidate in (due_monitors[0], *quick_checks[: _MONITOR_BATCH_SIZE - 1])
+        ]
         if not self.check(names):
             return False
         for name in names:
@@ -122,13 +135,13 @@ def _next_check_time(monitor: StoredResource) -> float:
     )
     if not interval:
         return math.inf
-    last, failures = (
+    last_check_at, failures = (
         int(detail.get(_STARTED_KEY, monitor.created_at)),
         int(detail.get("failures") or 0),
     )
     if _has_no_result(monitor):
-        return last + backoff(failures, _LOST_JOB_BACKOFF, interval)
-    return last + (backoff(failures - 1, _MIN_BACKOFF, interval) if failures else interval)
+        return last_check_at + backoff(failures, _LOST_JOB_BACKOFF, interval)
+    return last_check_at + (backoff(failures - 1, _MIN_BACKOFF, interval) if failures else interval)
 
 
 def _has_no_result(monitor: StoredResource) -> bool:
@@ -145,8 +158,8 @@ def _lost_check_detail(monitor: StoredResource) -> dict[str, object]:
     if not _has_no_result(monitor):
         return {}
     failures = int(monitor.status.detail.get("failures") or 0) + 1
-    problem = {"problem": "the job keeps exiting without a result"} if failures > 1 else {}
-    return {"failures": failures, **problem}
+    problem_fields = {"problem": "the job keeps exiting without a result"} if failures > 1 else {}
+    return {"failures": failures, **problem_fields}
 
 
 def _is_quick(monitor: StoredResource) -> bool:
@@ -171,12 +184,16 @@ class AdaptationScheduler:
     def __call__(self) -> bool:
         """Starts rebalancing the first experiment that is due. Returns whether a job started."""
         now = self.clock.now()
-        for stored in self.catalog.list_by_phase("Experiment", RUNNING):
-            name, spec = stored.resource.name, ExperimentSpec.model_validate(stored.resource.spec)
-            since = max(
-                stored_experiment_state(stored.status).shares(spec)[-1][0], self._last.get(name, 0)
+        for experiment in self.catalog.list_by_phase("Experiment", RUNNING):
+            name, spec = (
+                experiment.resource.name,
+                ExperimentSpec.model_validate(experiment.resource.spec),
             )
-            if spec.adapt and now >= since + spec.adapt and self.adapt(name):
+            interval_start = max(
+                stored_experiment_state(experiment.status).shares(spec)[-1][0],
+                self._last.get(name, 0),
+            )
+            if spec.adapt and now >= interval_start + spec.adapt and self.adapt(name):
                 self._last[name] = now
                 return True
         return False
@@ -197,14 +214,17 @@ class RolloutCheckScheduler:
     def __call__(self) -> bool:
         """Starts a comparison for the first rollout that is due. Returns whether a job started."""
         now = self.clock.now()
-        for stored in self.catalog.list_by_phase("Deployment", *STAGED_ROLLOUT_PHASES):
-            name, spec = stored.resource.name, DeploymentSpec.model_validate(stored.resource.spec)
-            progress = progress_from_status(stored.status)
+        for deployment in self.catalog.list_by_phase("Deployment", *STAGED_ROLLOUT_PHASES):
+            name, spec = (
+                deployment.resource.name,
+                DeploymentSpec.model_validate(deployment.resource.spec),
+            )
+            progress = progress_from_status(deployment.status)
             stage = stage_at(spec.rollout, progress.stage)
-            since = max(progress.began, self._last.get(name, 0))
+            interval_start = max(progress.began, self._last.get(name, 0))
             if (
                 stage
-                and now >= since + max(stage.length // _CHECKS_PER_STAGE, _MIN_INTERVAL)
+                and now >= interval_start + max(stage.length // _CHECKS_PER_STAGE, _MIN_INTERVAL)
                 and self.check(name)
             ):
                 self._last[name] = now

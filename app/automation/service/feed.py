@@ -90,10 +90,10 @@ class RuleEventFeed:
     def start(self, rule: StoredResource, spec: RuleSpec, course: RuleCursor | None) -> int:
         """Returns the starting position for a rule that is new or has a new scope."""
         now = self.clock.now()
-        since = min(rule.created_at if rule.generation == 1 else rule.updated_at, now)
+        start_time = min(rule.created_at if rule.generation == 1 else rule.updated_at, now)
         if spec.when == SCHEDULE:
-            return since
-        position = self.logs[spec.when].position_at(since, now)
+            return start_time
+        position = self.logs[spec.when].position_at(start_time, now)
         if course and course.event == spec.when:
             # Include events since the last poll, but not those that the old scope already skipped.
             return max(course.position, self._positions.get((rule_key(rule), spec.when), position))
@@ -103,20 +103,25 @@ class RuleEventFeed:
         """Returns the events after the cursor. Not used for drift rules."""
         if spec.when == SCHEDULE:
             return self._scheduled_events(rule, spec, cursor)
-        log, seen = self.logs[spec.when], self._positions.get((rule_key(rule), spec.when), 0)
-        after = max(cursor.position, seen)
+        log, cached_position = (
+            self.logs[spec.when],
+            self._positions.get((rule_key(rule), spec.when), 0),
+        )
+        last_position = max(cursor.position, cached_position)
         log_id = id(log)
         if log_id not in self._latest:
             self._latest[log_id] = log.latest()
-        if self._latest[log_id] <= after:
+        if self._latest[log_id] <= last_position:
             return (), cursor
-        if (log_id, after) not in self._pages:
-            self._pages[log_id, after] = log.after(after, PAGE_SIZE)
-        page = self._pages[log_id, after]
+        if (log_id, last_position) not in self._pages:
+            self._pages[log_id, last_position] = log.after(last_position, PAGE_SIZE)
+        page = self._pages[log_id, last_position]
         matches = [
-            h for h in page if h.event == spec.when and self.applies_to(rule, spec, h.family)
+            entry
+            for entry in page
+            if entry.event == spec.when and self.applies_to(rule, spec, entry.family)
         ]
-        end = page[-1].position if page else after
+        end = page[-1].position if page else last_position
         if len(page) < PAGE_SIZE:
             end = max(end, self._latest[log_id])  # the page may include newer entries
         events = [(event, replace(cursor, position=event.position)) for event in matches]
@@ -132,8 +137,8 @@ class RuleEventFeed:
         project = rule.resource.project
         needs_scopes = bool(spec.labels) or (project != "" and is_pattern(spec.given))
         if needs_scopes and not self._family_scopes:
-            stored = self.catalog.list("Deployment", "ModelFamily", "Project")
-            self._family_scopes = family_scopes(each.resource for each in stored)
+            stored_resources = self.catalog.list("Deployment", "ModelFamily", "Project")
+            self._family_scopes = family_scopes(entry.resource for entry in stored_resources)
         return rule_applies_to(
             project, spec, family, self._family_scopes.get(family, FamilyScope())
         )
@@ -145,21 +150,21 @@ class RuleEventFeed:
         now = self.clock.now()
         if cursor.position > now + DAY:  # the clock was set back by more than a day
             cursor = replace(cursor, position=now, family="")
-        due = cursor.position
+        due_at = cursor.position
         if not cursor.family:
-            next_due = next(times_after(spec.cron, spec.timezone, due), None)
-            if next_due is None or next_due > now:
+            next_due_at = next(times_after(spec.cron, spec.timezone, due_at), None)
+            if next_due_at is None or next_due_at > now:
                 return (), cursor
-            due = latest_time(spec.cron, spec.timezone, next_due, now)
+            due_at = latest_time(spec.cron, spec.timezone, next_due_at, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
-        pending = [family for family in families if self.applies_to(rule, spec, family)]
-        text = f"was due for a scheduled check at {format_time(due)}"
-        end = replace(cursor, position=due, family="")
+        pending_families = [family for family in families if self.applies_to(rule, spec, family)]
+        text = f"was due for a scheduled check at {format_time(due_at)}"
+        end = replace(cursor, position=due_at, family="")
         events = [
-            (RuleEvent(0, due, SCHEDULE, family, text=text), replace(end, family=family))
-            for family in pending[:PAGE_SIZE]
+            (RuleEvent(0, due_at, SCHEDULE, family, text=text), replace(end, family=family))
+            for family in pending_families[:PAGE_SIZE]
         ]
-        return events, end if len(pending) <= PAGE_SIZE else events[-1][1]
+        return events, end if len(pending_families) <= PAGE_SIZE else events[-1][1]
 
 
 def rule_key(rule: StoredResource) -> Key:
@@ -169,8 +174,8 @@ def rule_key(rule: StoredResource) -> Key:
 
 def scope_of(rule: StoredResource, spec: RuleSpec) -> str:
     """Serializes a rule's scope. An edited rule retains its cursor if the scope is unchanged."""
-    times, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
-    return json.dumps([rule.resource.project, spec.given, labels, spec.when, *times])
+    schedule, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
+    return json.dumps([rule.resource.project, spec.given, labels, spec.when, *schedule])
 
 
 def rule_cursor(rule: StoredResource) -> RuleCursor | None:
@@ -183,8 +188,14 @@ def rule_cursor(rule: StoredResource) -> RuleCursor | None:
 
 
 def build_rule_status(
-    rule: StoredResource, before: Status, cursor: RuleCursor, now: int, *conditions: Condition
+    rule: StoredResource,
+    previous_status: Status,
+    cursor: RuleCursor,
+    now: int,
+    *conditions: Condition,
 ) -> Status:
     """Builds a rule's status from a cursor, replacing conditions of the same type."""
     detail = {name: value for name, value in asdict(cursor).items() if value is not None}
-    return Status(rule.generation, WATCHING, before.with_conditions(now, *conditions), detail)
+    return Status(
+        rule.generation, WATCHING, previous_status.with_conditions(now, *conditions), detail
+    )

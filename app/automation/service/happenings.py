@@ -56,9 +56,9 @@ class RuleEventLog:
 
         Entries dated after ``now`` count as old, since they predate a clock reset.
         """
-        latest, window = self.latest(), _SEARCH_WINDOW
+        latest_position, window = self.latest(), _SEARCH_WINDOW
         while True:
-            start = max(latest - window, 0)
+            start = max(latest_position - window, 0)
             for entry in reversed(self.after(start, window)):
                 if not timestamp < entry.at <= now:
                     return entry.position
@@ -71,30 +71,32 @@ _SEARCH_WINDOW = 100
 """The initial window when searching backward by time; the match is usually recent."""
 
 
-def event_logs(catalog: Catalog, gallery: Audit, alerts: AlertStore) -> Mapping[str, RuleEventLog]:
+def event_logs(
+    catalog: Catalog, gallery: Audit, alert_store: AlertStore
+) -> Mapping[str, RuleEventLog]:
     """Maps each event type to the log that records it."""
 
-    def registry_events(after: int, limit: int) -> Sequence[RuleEvent]:
+    def read_registry_events(after: int, limit: int) -> Sequence[RuleEvent]:
         return [_registry_event(entry) for entry in gallery.entries(after, limit)]
 
-    def rollout_events(after: int, limit: int) -> Sequence[RuleEvent]:
+    def read_rollout_events(after: int, limit: int) -> Sequence[RuleEvent]:
         events = catalog.events("Deployment", after=after, limit=limit)
         return [_rollout_event(catalog, event) for event in events]
 
-    def alert_events(after: int, limit: int) -> Sequence[RuleEvent]:
-        return [_alert_event(catalog, alert) for alert in alerts.after(after, limit)]
+    def read_alert_events(after: int, limit: int) -> Sequence[RuleEvent]:
+        return [_alert_event(catalog, alert) for alert in alert_store.after(after, limit)]
 
-    registry, changes = (
-        RuleEventLog(gallery.position, registry_events),
-        RuleEventLog(catalog.position, rollout_events),
+    registry_log, catalog_log = (
+        RuleEventLog(gallery.position, read_registry_events),
+        RuleEventLog(catalog.position, read_rollout_events),
     )
     return {
-        "version": registry,
-        "labelled": registry,
-        "champion": registry,
-        "rolled_out": changes,
-        "rolled_back": changes,
-        "alert": RuleEventLog(alerts.position, alert_events),
+        "version": registry_log,
+        "labelled": registry_log,
+        "champion": registry_log,
+        "rolled_out": catalog_log,
+        "rolled_back": catalog_log,
+        "alert": RuleEventLog(alert_store.position, read_alert_events),
     }
 
 
@@ -138,13 +140,17 @@ def _rollout_event(catalog: Catalog, event: Event) -> RuleEvent:
 
 def _alert_event(catalog: Catalog, alert: StoredAlert) -> RuleEvent:
     base_event, (kind, _, name) = RuleEvent(alert.id, alert.since), alert.resource.partition("/")
-    stored = catalog.find(kind, name)
-    if alert.kind not in CHOICES["alert"] or stored is None or "family" not in stored.resource.spec:
+    stored_resource = catalog.find(kind, name)
+    if (
+        alert.kind not in CHOICES["alert"]
+        or stored_resource is None
+        or "family" not in stored_resource.resource.spec
+    ):
         return base_event
     return replace(
         base_event,
         event="alert",
-        family=stored.resource.spec["family"],
+        family=stored_resource.resource.spec["family"],
         version=alert.version or None,
         text=f"triggered an alert on {alert.resource}: {alert.text}",
         alert=alert.kind,

@@ -73,9 +73,9 @@ class RuleEngine:
         self.feed.renew()
         self._deadline = self.clock.now() + _POLL_BUDGET
         rules = self.catalog.list("Rule")
-        current = {(rule_key(rule), rule.generation) for rule in rules}
+        current_keys = {(rule_key(rule), rule.generation) for rule in rules}
         for cache in (self._specs, self._action_history):
-            for key in cache.keys() - current:
+            for key in cache.keys() - current_keys:
                 del cache[key]
         return sum([self._try_poll(rule) for rule in rules]) > 0
 
@@ -112,13 +112,13 @@ class RuleEngine:
                 has_acted, conditions = True, ()
             else:
                 conditions, cursor = (Condition(WAITED, True, spec.when, decision),), next_cursor
-        stored = rule_cursor(rule)
+        stored_cursor = rule_cursor(rule)
         needs_checkpoint = (
-            stored is None
-            or end.position >= stored.position + _CHECKPOINT_ENTRIES
+            stored_cursor is None
+            or end.position >= stored_cursor.position + _CHECKPOINT_ENTRIES
             or spec.when == SCHEDULE
         )
-        if conditions or (needs_checkpoint and end != stored):
+        if conditions or (needs_checkpoint and end != stored_cursor):
             self._save(rule, end, *conditions)
         self.feed.mark_seen(rule, end)
         return has_acted
@@ -145,8 +145,8 @@ class RuleEngine:
         """Returns whether a pending action still applies after the rule was edited."""
         if firing is None or spec.dry_run:
             return False
-        is_same = (spec.then, spec.alias) == (firing.then, firing.alias)
-        return is_same and self.feed.applies_to(rule, spec, firing.family)
+        is_same_action = (spec.then, spec.alias) == (firing.then, firing.alias)
+        return is_same_action and self.feed.applies_to(rule, spec, firing.family)
 
     def _decide(
         self, rule: StoredResource, spec: RuleSpec, event: RuleEvent
@@ -198,10 +198,10 @@ class RuleEngine:
     def _resolve_version(self, event: RuleEvent) -> ModelVersion:
         if event.version is not None:
             return self.gallery.get(event.family, event.version)
-        newest = self.gallery.search(replace(having("family", event.family), limit=1))
-        if not newest:
+        latest_versions = self.gallery.search(replace(having("family", event.family), limit=1))
+        if not latest_versions:
             raise NotFound(f"{event.family} has no versions")
-        return newest[0]
+        return latest_versions[0]
 
     def _find_champion(self, version: ModelVersion, spec: RuleSpec) -> ModelVersion | None:
         """Returns the champion to compare the version with.
@@ -210,28 +210,31 @@ class RuleEngine:
         schedule rules.
         """
         moves = self.gallery.history(version.family)
-        number = aliases_of(moves).get(CHAMPION)
-        if number == version.version and spec.when not in (ALERT, SCHEDULE):
-            replaced = (
+        champion_number = aliases_of(moves).get(CHAMPION)
+        if champion_number == version.version and spec.when not in (ALERT, SCHEDULE):
+            replaced_versions = (
                 move.previous
                 for move in reversed(moves)
-                if (move.alias, move.to) == (CHAMPION, number) and move.previous != number
+                if (move.alias, move.to) == (CHAMPION, champion_number)
+                and move.previous != champion_number
             )
-            number = next(replaced, None)
-        return None if number is None else self.gallery.get(version.family, number)
+            champion_number = next(replaced_versions, None)
+        return (
+            None if champion_number is None else self.gallery.get(version.family, champion_number)
+        )
 
     def _action_times(self, rule: StoredResource, spec: RuleSpec) -> Mapping[str, list[int]]:
         """Returns past action timestamps (UTC µs) by family, for use in rate limiting."""
         key = rule_key(rule), rule.generation
         if key not in self._action_history:
-            times = self._action_history[key] = defaultdict[str, list[int]](list)
-            since = self.clock.now() - max(spec.cool_down, spec.budget_window)
-            for event in self.catalog.events("Rule", rule.resource.name, since=since):
+            times_by_family = self._action_history[key] = defaultdict[str, list[int]](list)
+            cutoff = self.clock.now() - max(spec.cool_down, spec.budget_window)
+            for event in self.catalog.events("Rule", rule.resource.name, since=cutoff):
                 family = str(event.data.get("of")).rpartition(":")[0]
                 if event.data.get("order") == _FAILED:
-                    del times[family][-1:]
+                    del times_by_family[family][-1:]
                 else:
-                    times[family].append(event.at)
+                    times_by_family[family].append(event.at)
         return self._action_history[key]
 
     def _fire(
@@ -264,19 +267,21 @@ class RuleEngine:
         self, rule: StoredResource, cursor: RuleCursor, firing: Firing, error: Exception
     ) -> tuple[StoredResource, RuleCursor]:
         """Records a failed action, and re-raises the error if a retry may succeed."""
-        what, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
-        text, is_refused = f"{firing.about}: {what}", isinstance(error, TondoError)
+        message, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
+        text, is_rejected = f"{firing.about}: {message}", isinstance(error, TondoError)
         attempts = firing.tries + (0 if isinstance(error, Unavailable) else 1)
-        if isinstance(error, Unavailable) or (not is_refused and attempts < _MAX_ATTEMPTS):
+        if isinstance(error, Unavailable) or (not is_rejected and attempts < _MAX_ATTEMPTS):
             condition = Condition(ACTED, False, "TryingAgain", text, hint=hint)
             self._save(rule, replace(cursor, firing=replace(firing, tries=attempts)), condition)
             raise error
-        reason = "Refused" if is_refused else "Failed"
+        reason = "Refused" if is_rejected else "Failed"
         condition = Condition(ACTED, False, reason, text, hint=hint)
         cursor = replace(cursor, firing=None)
         if action_times := self._action_history.get((rule_key(rule), rule.generation)):
             del action_times[firing.family][-1:]
-        return self._save_with_audit(rule, cursor, firing.about, _FAILED, what, condition), cursor
+        return self._save_with_audit(
+            rule, cursor, firing.about, _FAILED, message, condition
+        ), cursor
 
     def _save_with_audit(
         self,
@@ -289,11 +294,13 @@ class RuleEngine:
     ) -> StoredResource:
         """Saves the cursor together with an audit log entry."""
 
-        def update(before: Status, now: int) -> Status:
-            return build_rule_status(rule, before, cursor, now, *conditions)
+        def update_status(previous_status: Status, now: int) -> Status:
+            return build_rule_status(rule, previous_status, cursor, now, *conditions)
 
         data = {"order": action, "of": subject, "reason": reason}
-        return self.catalog.order("Rule", rule.resource.name, update, rule.resource.address, data)
+        return self.catalog.order(
+            "Rule", rule.resource.name, update_status, rule.resource.address, data
+        )
 
     def _save(
         self, rule: StoredResource, cursor: RuleCursor, *conditions: Condition
@@ -306,9 +313,11 @@ def create_rule_engine(
     platform: Platform, catalog: Catalog, gallery: AuditedRegistry, train: TrainCallback
 ) -> RuleEngine:
     """Creates the rule engine for the process that owns the catalog and registry."""
-    clock, alerts = platform.clock, AlertStore(platform.home.alerts)
-    commands = ControlService(catalog, gallery, platform.table_sizes)
+    clock, alert_store = platform.clock, AlertStore(platform.home.alerts)
+    control_service = ControlService(catalog, gallery, platform.table_sizes)
     has_receiver = platform.settings.alerts.has_receiver
-    actions = RuleActions(catalog, gallery, commands, alerts, train, clock, has_receiver)
-    feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alerts), clock)
+    actions = RuleActions(
+        catalog, gallery, control_service, alert_store, train, clock, has_receiver
+    )
+    feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alert_store), clock)
     return RuleEngine(catalog, gallery, feed, actions, clock)

@@ -57,8 +57,10 @@ class TrainingScheduler:
     def __call__(self) -> bool:
         """Starts the runs that are due; returns whether any started."""
         quotas = TrainingQuotas(self.platform)
-        training = [each for each in self.catalog.list("Schedule") if each.resource.spec["family"]]
-        return sum(self._try_reconcile(each, quotas) for each in training) > 0
+        training_schedules = [
+            entry for entry in self.catalog.list("Schedule") if entry.resource.spec["family"]
+        ]
+        return sum(self._try_reconcile(entry, quotas) for entry in training_schedules) > 0
 
     def _try_reconcile(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         try:
@@ -76,25 +78,29 @@ class TrainingScheduler:
             run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(prefix)
         ]
         runs.sort(key=lambda run: run.created_at)
-        running = next((run.resource.name for run in runs if run.status.phase in ACTIVE_PHASES), "")
+        active_run = next(
+            (run.resource.name for run in runs if run.status.phase in ACTIVE_PHASES), ""
+        )
         scheduled_runs = [
             run for run in runs if run.status.detail.get("by") == schedule.resource.address
         ]
-        due = due_time(schedule, spec, now)
-        decision = decide_by_time(spec, due, running, now)
-        is_timed = not isinstance(decision, Wait)
-        if isinstance(decision, Wait) and not running:
+        due_at = due_time(schedule, spec, now)
+        decision = decide_by_time(spec, due_at, active_run, now)
+        is_cron_triggered = not isinstance(decision, Wait)
+        if isinstance(decision, Wait) and not active_run:
             decision = self._check_changes(spec, scheduled_runs, decision, now)
         if isinstance(decision, StartRun) and (quota_error := quotas.over(spec.family)):
-            decision, is_timed = Wait(quota_error), False
-        if is_timed:
-            due = next(times_after(spec.cron, spec.timezone, now), None)
+            decision, is_cron_triggered = Wait(quota_error), False
+        if is_cron_triggered:
+            due_at = next(times_after(spec.cron, spec.timezone, now), None)
         is_due = isinstance(decision, StartRun)
         run = self._create_run(schedule, spec, decision.why, now) if is_due else None
         # Store the next due time before starting the job, so that it cannot start twice.
-        current = run.resource.name if run else running
-        finished = [each for each in scheduled_runs if each.status.phase not in ACTIVE_PHASES]
-        status = _build_status(schedule, decision, due, current, finished, now)
+        current_run = run.resource.name if run else active_run
+        finished_runs = [
+            past_run for past_run in scheduled_runs if past_run.status.phase not in ACTIVE_PHASES
+        ]
+        status = _build_status(schedule, decision, due_at, current_run, finished_runs, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
             self._start(schedule, spec, run)
@@ -106,16 +112,16 @@ class TrainingScheduler:
     ) -> Decision:
         if not (spec.new_data or spec.upstream):
             return cron_wait
-        last_started = runs[-1].created_at if runs else None
+        last_started_at = runs[-1].created_at if runs else None
         trained_at = max(
-            (r.created_at for r in runs if run_message(r) != LOST_RUN_MESSAGE), default=None
+            (run.created_at for run in runs if run_message(run) != LOST_RUN_MESSAGE), default=None
         )
-        changes = self._table_change_times(spec, runs) if spec.new_data else {}
+        change_times = self._table_change_times(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
-                if (at := _changed_at(gallery, name)) is not None:
-                    changes[name] = at
-        decision = decide_by_changes(spec, last_started, changes, now, trained_at)
+                if (changed_at := _changed_at(gallery, name)) is not None:
+                    change_times[name] = changed_at
+        decision = decide_by_changes(spec, last_started_at, change_times, now, trained_at)
         has_both_reasons = isinstance(decision, Wait) and spec.cron
         return Wait(f"{cron_wait.why}; {decision.why}") if has_both_reasons else decision
 
@@ -127,11 +133,11 @@ class TrainingScheduler:
         plan = resolve(self.platform.library(), str(family.spec["service"]))
         tables = {view.view.source.table for view in plan.views}
         tables |= {str(run.status.detail["table"]) for run in runs if "table" in run.status.detail}
-        lake, changes = self.platform.lake(), {}
+        lake, change_times = self.platform.lake(), {}
         for table in sorted(tables & set(lake.tables())):
-            if times := [s.at for s in lake.history(table).snapshots if s.kind != "compact"]:
-                changes[table] = max(times)
-        return changes
+            if commit_times := [s.at for s in lake.history(table).snapshots if s.kind != "compact"]:
+                change_times[table] = max(commit_times)
+        return change_times
 
     def _create_run(
         self, schedule: StoredResource, spec: ScheduleSpec, reason: str, now: int
@@ -162,9 +168,9 @@ class TrainingScheduler:
             )
             self.start(request)
         except Exception as error:
-            what = f"the training job failed to start: {getattr(error, 'what', error)}"
+            message = f"the training job failed to start: {getattr(error, 'what', error)}"
             status = final_status(
-                run, FAILED, what, self.platform.clock.now(), **failure_detail(error)
+                run, FAILED, message, self.platform.clock.now(), **failure_detail(error)
             )
             self.catalog.set_status("Run", name, status)
 
@@ -176,49 +182,63 @@ def due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | No
     """
     if not spec.cron:
         return None
-    time = schedule.status.detail.get("next")
-    if time and schedule.status.observed_generation == schedule.generation:
-        return parse_time(time)
+    next_time = schedule.status.detail.get("next")
+    if next_time and schedule.status.observed_generation == schedule.generation:
+        return parse_time(next_time)
     return next(times_after(spec.cron, spec.timezone, now), None)
 
 
-def error_status(before: Status, activity: str, error: TondoError, now: int) -> Status:
+def error_status(previous_status: Status, activity: str, error: TondoError, now: int) -> Status:
     """Returns a schedule's status after an error, preserving its run information."""
-    old = before.condition(activity)
-    new = Condition(activity, bool(old and old.status), "Refused", error.what, hint=error.hint)
-    others = [condition for condition in before.conditions if condition is not old]
-    return replace(before, phase="Refused", conditions=(new.since(before, now), *others))
+    old_condition = previous_status.condition(activity)
+    new_condition = Condition(
+        activity,
+        bool(old_condition and old_condition.status),
+        "Refused",
+        error.what,
+        hint=error.hint,
+    )
+    other_conditions = [
+        condition for condition in previous_status.conditions if condition is not old_condition
+    ]
+    return replace(
+        previous_status,
+        phase="Refused",
+        conditions=(new_condition.since(previous_status, now), *other_conditions),
+    )
 
 
 def _build_status(
     schedule: StoredResource,
     decision: Decision,
-    due: int | None,
-    running: str,
-    finished: Sequence[StoredResource],
+    due_at: int | None,
+    active_run: str,
+    finished_runs: Sequence[StoredResource],
     now: int,
 ) -> Status:
     """Builds a schedule's status: its activity, last result and skipped runs."""
-    phase = "Training" if running else "Waiting"
-    last_run = finished[-1] if finished else None
-    conditions = [Condition("Training", bool(running), phase, decision.why)]
+    phase = "Training" if active_run else "Waiting"
+    last_run = finished_runs[-1] if finished_runs else None
+    conditions = [Condition("Training", bool(active_run), phase, decision.why)]
     if last_run is not None:
         has_succeeded = last_run.status.phase in (SUCCEEDED, UNCHANGED)
         text = f"{last_run.resource.name}: {run_message(last_run)}"
         conditions.append(Condition("LastRunSucceeded", has_succeeded, last_run.status.phase, text))
-    missed = schedule.status.condition("Skipped")
+    skip_condition = schedule.status.condition("Skipped")
     if isinstance(decision, Skip):
-        missed = Condition("Skipped", True, "Missed", decision.why, at=now)
-    if missed is not None and not isinstance(decision, StartRun):
-        conditions.append(missed)
+        skip_condition = Condition("Skipped", True, "Missed", decision.why, at=now)
+    if skip_condition is not None and not isinstance(decision, StartRun):
+        conditions.append(skip_condition)
     detail: dict[str, Any] = {
-        "next": None if due is None else format_time(due),
-        "run": running or None,
+        "next": None if due_at is None else format_time(due_at),
+        "run": active_run or None,
         "lastRun": last_run.resource.name if last_run else None,
         "lastResult": last_run.status.phase if last_run else None,
     }
-    timestamped = tuple(condition.since(schedule.status, now) for condition in conditions)
-    return Status(schedule.generation, phase, timestamped, detail)
+    timestamped_conditions = tuple(
+        condition.since(schedule.status, now) for condition in conditions
+    )
+    return Status(schedule.generation, phase, timestamped_conditions, detail)
 
 
 def _changed_at(gallery: Gallery, name: str) -> int | None:

@@ -38,11 +38,11 @@ class TrainingRetries:
 
     def __call__(self) -> bool:
         """Starts the retries that are due. Returns whether any started."""
-        failed = [
+        failed_runs = [
             r for r in self.catalog.list_by_phase("Run", FAILED) if r.status.detail.get("transient")
         ]
         has_started = False
-        for family in sorted({run.resource.spec["model"] for run in failed}):
+        for family in sorted({run.resource.spec["model"] for run in failed_runs}):
             run = self._run_to_retry(family)
             trigger = run and self._find_trigger(run)
             if run and trigger and not TrainingQuotas(self.platform).over(family):
@@ -55,7 +55,7 @@ class TrainingRetries:
         candidates = self.catalog.list_by_prefix("Run", f"{family}-")
         runs = [run for run in candidates if run.resource.spec["model"] == family]
         runs.sort(key=lambda run: run.created_at, reverse=True)
-        attempt = (runs[0].resource.spec.get("why"), FAILED, True)
+        failure_signature = (runs[0].resource.spec.get("why"), FAILED, True)
         attempts = 0
         for run in runs:
             status = run.status
@@ -63,13 +63,13 @@ class TrainingRetries:
                 run.resource.spec.get("why"),
                 status.phase,
                 status.detail.get("transient"),
-            ) != attempt:
+            ) != failure_signature:
                 break
             attempts += 1
         if not 0 < attempts < MAX_ATTEMPTS:
             return None
-        due = runs[0].status.detail["at"] + backoff(attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF)
-        return runs[0] if self.platform.clock.now() >= due else None
+        retry_at = runs[0].status.detail["at"] + backoff(attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF)
+        return runs[0] if self.platform.clock.now() >= retry_at else None
 
     def _find_trigger(self, run: StoredResource) -> StoredResource | None:
         """Returns the schedule or rule that triggered a run.
@@ -106,7 +106,7 @@ class TrainingRetries:
             )
             self.start(request)
         except Exception as error:
-            what = f"the training job failed to start: {getattr(error, 'what', error)}"
+            message = f"the training job failed to start: {getattr(error, 'what', error)}"
             self.catalog.set_status(
-                "Run", name, final_status(run, FAILED, what, now(), **failure_detail(error))
+                "Run", name, final_status(run, FAILED, message, now(), **failure_detail(error))
             )

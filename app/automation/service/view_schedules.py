@@ -56,33 +56,36 @@ class ViewScheduler:
 
     def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
-        busy = schedule.status.condition(_BUSY)
-        was_busy = busy is not None and busy.status
+        busy_condition = schedule.status.condition(_BUSY)
+        was_busy = busy_condition is not None and busy_condition.status
         outcome = self.jobs.outcome(spec.view) if was_busy else None
-        is_busy, last = (
+        is_busy, last_run_condition = (
             was_busy and outcome is None,
             _last_run_condition(schedule, spec.view, outcome),
         )
-        due = due_time(schedule, spec, now)
-        decision = decide_by_time(spec, due, f"for {spec.view}" if is_busy else "", now)
-        retry, retries = _next_retry(schedule, outcome, now)
-        if isinstance(decision, Wait) and retry is not None and now >= retry:
+        due_at = due_time(schedule, spec, now)
+        decision = decide_by_time(spec, due_at, f"for {spec.view}" if is_busy else "", now)
+        retry_at, retry_count = _next_retry(schedule, outcome, now)
+        if isinstance(decision, Wait) and retry_at is not None and now >= retry_at:
             decision = StartRun("the last job timed out or was interrupted")
         if isinstance(decision, StartRun) and not self.jobs.start(spec.view):
             decision = Wait("another view is being materialized")
         if not isinstance(decision, Wait):
-            due = next(times_after(spec.cron, spec.timezone, now), None)
+            due_at = next(times_after(spec.cron, spec.timezone, now), None)
         is_busy = is_busy or isinstance(decision, StartRun)
         phase = _BUSY if is_busy else "Waiting"
-        conditions = [Condition(_BUSY, is_busy, phase, decision.why), *([last] if last else [])]
+        conditions = [
+            Condition(_BUSY, is_busy, phase, decision.why),
+            *([last_run_condition] if last_run_condition else []),
+        ]
         detail: dict[str, Any] = {
-            "next": due and format_time(due),
-            "lastResult": last and last.reason,
+            "next": due_at and format_time(due_at),
+            "lastResult": last_run_condition and last_run_condition.reason,
         }
-        if retries:
+        if retry_count:
             detail |= {
-                "retry": None if is_busy or retry is None else format_time(retry),
-                "retries": retries,
+                "retry": None if is_busy or retry_at is None else format_time(retry_at),
+                "retries": retry_count,
             }
         timestamped_conditions = tuple(
             condition.since(schedule.status, now) for condition in conditions
@@ -110,7 +113,11 @@ def _next_retry(
 ) -> tuple[int | None, int]:
     """Returns the next retry time (UTC µs) and the number of consecutive transient failures."""
     detail = schedule.status.detail
-    retries = int(detail.get("retries", 0))
+    retry_count = int(detail.get("retries", 0))
     if outcome is None:
-        return parse_time(detail["retry"]) if detail.get("retry") else None, retries
-    return (now + backoff(retries, MINUTE, HOUR), retries + 1) if outcome.transient else (None, 0)
+        return parse_time(detail["retry"]) if detail.get("retry") else None, retry_count
+    return (
+        (now + backoff(retry_count, MINUTE, HOUR), retry_count + 1)
+        if outcome.transient
+        else (None, 0)
+    )

@@ -45,9 +45,12 @@ def plan_sync(
     source, table = validator.source, lake.describe(validator.source.table)
     digests, loaded_digests = [digest_of(file, source) for file in files], current_digests(table)
     if source.has_facts and has_keys and table.rows:
-        loads = (file_digests(each.digest.split()) for each in lake.history(source.table).snapshots)
-        latest = next(filter(None, reversed([*loads])), loaded_digests)
-        is_current = latest <= {*digests} <= loaded_digests
+        digests_per_load = (
+            file_digests(snapshot.digest.split())
+            for snapshot in lake.history(source.table).snapshots
+        )
+        latest_digests = next(filter(None, reversed([*digests_per_load])), loaded_digests)
+        is_current = latest_digests <= {*digests} <= loaded_digests
         return (
             SyncPlan("nothing")
             if is_current
@@ -58,24 +61,24 @@ def plan_sync(
     if not loaded_digests:
         return SyncPlan("add")
 
-    def rows(are_loaded: bool) -> Iterator[pa.Table]:
+    def read_batches(are_loaded: bool) -> Iterator[pa.Table]:
         for digest, file in dict(zip(digests, files, strict=True)).items():
             if (digest in loaded_digests) == are_loaded:
-                yield from (validator.accept(piece, file.file.name) for piece in file.tables())
+                yield from (validator.accept(batch, file.file.name) for batch in file.tables())
 
-    difference = compare(lake, source, rows(True), rows(False))
-    remarks = (_retained_rows_warning(source, difference, command),) if difference.missing else ()
+    difference = compare(lake, source, read_batches(True), read_batches(False))
+    warnings = (_retained_rows_warning(source, difference, command),) if difference.missing else ()
     if {
         *digests
     } <= loaded_digests:  # rows that the table lacks were erased, replaced or have expired
-        return SyncPlan("nothing", remarks)
+        return SyncPlan("nothing", warnings)
     if not (difference.missing or difference.added or difference.filled or validator.dead):
         return SyncPlan("nothing")
     # Ingestion skips any file that was loaded before, even if its rows were later replaced.
     was_replaced = bool(({*digests} - loaded_digests) & file_digests(table.digests))
     would_duplicate = difference.repeated and (difference.filled or not source.event_id)
     if not (difference.changed or would_duplicate or was_replaced):
-        return SyncPlan("add", remarks)
+        return SyncPlan("add", warnings)
     if difference.missing or difference.streamed:
         raise _ambiguous_sync_error(source, difference, command, was_replaced)
     return SyncPlan("replace")

@@ -22,93 +22,113 @@ from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
-def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
+def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether a table belongs to one of the caller's projects."""
-    if who.may(Role.VIEWER, EVERYWHERE):
+    if caller.may(Role.VIEWER, EVERYWHERE):
         return lambda table: True
     with platform.catalog() as catalog:
         resources = catalog.resources("Chain", "ModelFamily", "Source")
-    sources = (each for each in resources if each.kind == "Source")
+    sources = (resource for resource in resources if resource.kind == "Source")
     definitions = [
-        each.spec["definition"] for each in sources if who.may(Role.VIEWER, each.project)
+        resource.spec["definition"]
+        for resource in sources
+        if caller.may(Role.VIEWER, resource.project)
     ]
     tables = {source["table"] for source in definitions if source.get("at") is None}
-    logs = defaultdict[str, list[bool]](list)  # different names can map to the same table
+    visibility_by_log = defaultdict[str, list[bool]](
+        list
+    )  # different names can map to the same table
     for name, project in prediction_log_projects(resources).items():
-        logs[table_name(name)].append(who.may(Role.VIEWER, project))
-    visible_logs = {table for table, are_visible in logs.items() if all(are_visible)}
+        visibility_by_log[table_name(name)].append(caller.may(Role.VIEWER, project))
+    visible_logs = {
+        table for table, visibility_flags in visibility_by_log.items() if all(visibility_flags)
+    }
     lake = platform.lake() if platform.has_lake else None
-    undeclared = set(() if lake is None else lake.tables()) - _declared_tables(resources)
+    undeclared_tables = set(() if lake is None else lake.tables()) - _declared_tables(resources)
 
     def is_visible(table: str) -> bool:
         if table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in visible_logs:
             return True
-        if lake is None or table not in undeclared or family_table(table) in logs:
+        if (
+            lake is None
+            or table not in undeclared_tables
+            or family_table(table) in visibility_by_log
+        ):
             return False
-        writer = lake.describe(table).summary.get(TABLE_PROJECT, "")  # set by batch prediction
-        return bool(writer) and who.may(Role.VIEWER, writer)
+        writer_project = lake.describe(table).summary.get(
+            TABLE_PROJECT, ""
+        )  # set by batch prediction
+        return bool(writer_project) and caller.may(Role.VIEWER, writer_project)
 
     return is_visible
 
 
 def _declared_tables(resources: Iterable[Resource]) -> set[str]:
     """Returns every source's table and dead-letter table."""
-    tables = (each.spec["definition"]["table"] for each in resources if each.kind == "Source")
+    tables = (
+        resource.spec["definition"]["table"] for resource in resources if resource.kind == "Source"
+    )
     return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS)}
 
 
-def record_set_creator(platform: Platform, who: Identity, id: str) -> None:
+def record_set_creator(platform: Platform, caller: Identity, set_id: str) -> None:
     """Records the caller's current project as a creator of a training set."""
-    project = scope_to_caller(platform, who).project
+    project = scope_to_caller(platform, caller).project
     with platform.catalog() as catalog:
         project_exists = catalog.find("Project", project) is not None
-    if project_exists and who.may(Role.DEVELOPER, project):
-        (platform.home.training_sets / id / f"{CREATOR_PREFIX}{project}").touch()
+    if project_exists and caller.may(Role.DEVELOPER, project):
+        (platform.home.training_sets / set_id / f"{CREATOR_PREFIX}{project}").touch()
 
 
-def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
+def visible_sets(platform: Platform, caller: Identity) -> list[TrainingSet]:
     """Lists the training sets that the caller can access, newest first.
 
     A training set contains its creator's rows and labels. The caller therefore needs access to a
     project that created it or trained on it, as well as read access to its features.
     """
-    sets = training_sets(platform.home.training_sets)
-    if who.may(Role.VIEWER, EVERYWHERE):
-        return sets
+    all_sets = training_sets(platform.home.training_sets)
+    if caller.may(Role.VIEWER, EVERYWHERE):
+        return all_sets
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
     permissions, projects_by_set = ChangePermissions(resources), _projects_by_training_set(platform)
 
     def is_visible(training_set: TrainingSet) -> bool:
-        views = [f"FeatureView/{part['view']['name']}" for part in training_set.plan["views"]]
+        views = [
+            f"FeatureView/{view_plan['view']['name']}" for view_plan in training_set.plan["views"]
+        ]
         projects = creator_projects(Path(training_set.folder)) | projects_by_set[
             training_set.id
         ] or _infer_owner(permissions, resources, training_set, views)
-        is_readable = all(who.may(role, project) for role, project in permissions.reading(views))
-        return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
+        is_readable = all(caller.may(role, project) for role, project in permissions.reading(views))
+        return is_readable and any(caller.may(Role.VIEWER, project) for project in projects)
 
-    return list(filter(is_visible, sets))
+    return list(filter(is_visible, all_sets))
 
 
-def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
+def visible_set(platform: Platform, caller: Identity, set_id: str) -> TrainingSet:
     """Finds a training set visible to the caller by id prefix. Raises NotFound or BadInput."""
-    if who.may(Role.VIEWER, EVERYWHERE):
-        return find_set(platform.home, id)
-    matching = [each for each in visible_sets(platform, who) if id and each.id.startswith(id)]
-    if len(matching) > 1:
-        message = f"{len(matching)} training set IDs start with {id}"
+    if caller.may(Role.VIEWER, EVERYWHERE):
+        return find_set(platform.home, set_id)
+    matches = [
+        training_set
+        for training_set in visible_sets(platform, caller)
+        if set_id and training_set.id.startswith(set_id)
+    ]
+    if len(matches) > 1:
+        message = f"{len(matches)} training set IDs start with {set_id}"
         raise BadInput(message, "Use a longer prefix.")
-    if not matching:
-        raise NotFound(f"training set {id!r} not found", "List them: tondo sets list")
-    return matching[0]
+    if not matches:
+        raise NotFound(f"training set {set_id!r} not found", "List them: tondo sets list")
+    return matches[0]
 
 
 def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
     """Maps each training set to the projects that trained a model on it."""
-    families, projects = projects_by_family(platform), defaultdict[str, set[str]](set)
+    family_projects, projects = projects_by_family(platform), defaultdict[str, set[str]](set)
     with platform.gallery() as gallery:
         for version in gallery.list():
-            projects[version.lineage.training_set].add(families.get(version.family, ""))
+            projects[version.lineage.training_set].add(family_projects.get(version.family, ""))
     return projects
 
 
@@ -124,6 +144,6 @@ def _infer_owner(
     returns an empty set.
     """
     service = f"FeatureService/{training_set.service}"
-    addresses = [service] if any(each.address == service for each in resources) else views
+    addresses = [service] if any(resource.address == service for resource in resources) else views
     projects = {project for _, project in permissions.reading(addresses)}
     return projects if len(projects) == 1 else set()

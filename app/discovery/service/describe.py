@@ -84,11 +84,15 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
 
 def _library_for_view(discovery: Discovery, view: str) -> Library:
     addresses = [
-        a for a in (f"FeatureView/{view}", f"RequestView/{view}") if discovery.index.has(a)
+        address
+        for address in (f"FeatureView/{view}", f"RequestView/{view}")
+        if discovery.index.has(address)
     ]
     if not addresses:
         views = [
-            a.split("/")[1] for a in discovery.index.addresses() if a.split("/")[0].endswith("View")
+            address.split("/")[1]
+            for address in discovery.index.addresses()
+            if address.split("/")[0].endswith("View")
         ]
         raise NotFound(f"view {view!r} not found", did_you_mean(view, views, "views"))
     return discovery.library(addresses)
@@ -141,7 +145,10 @@ def _describe_service(
         "fingerprint": plan.fingerprint,
         "keys": dict(plan.key_columns),
         "request": dict(plan.request_columns),
-        "features": [{"column": o.column, "ref": o.ref, "dtype": o.dtype} for o in plan.outputs],
+        "features": [
+            {"column": output.column, "ref": output.ref, "dtype": output.dtype}
+            for output in plan.outputs
+        ],
         "madeOf": upstream_columns(discovery, node),
         "models": consumers["models"],
         "deployments": consumers["deployments"],
@@ -166,13 +173,13 @@ def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
     """Describes a source column (by source or table name) or a request field."""
     prefix = ref.partition(".")[0]
     if prefix == "request":
-        readers = _column_consumers(discovery, [f"column/{ref}"])
+        consumers = _column_consumers(discovery, [f"column/{ref}"])
         return {
             "column": ref,
-            "features": readers["features"],
-            "services": readers["services"],
-            "models": readers["models"],
-            "deployments": readers["deployments"],
+            "features": consumers["features"],
+            "services": consumers["services"],
+            "models": consumers["models"],
+            "deployments": consumers["deployments"],
         }
     sources = [a.split("/")[1] for a in discovery.index.addresses() if a.startswith("Source/")]
     column = _find_column(discovery, [prefix], ref) if prefix in sources else None
@@ -204,7 +211,10 @@ def _find_column(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[
         for prefix in (source.name, source.table)
         if ref.startswith(f"{prefix}.")
     ]
-    return next((c for c in columns if c[1] in (c[0].schema or {})), next(iter(columns), None))
+    return next(
+        (candidate for candidate in columns if candidate[1] in (candidate[0].schema or {})),
+        next(iter(columns), None),
+    )
 
 
 def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription:
@@ -219,9 +229,11 @@ def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription
 
 def _column_consumers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their consumers."""
-    readers = {reader for node in nodes for reader in discovery.index.readers(node)}
+    downstream_nodes = {
+        downstream_node for node in nodes for downstream_node in discovery.index.readers(node)
+    }
     consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
-    return {"features": _feature_names(readers), **consumers}
+    return {"features": _feature_names(downstream_nodes), **consumers}
 
 
 def upstream_columns(discovery: Discovery, node: str) -> list[str]:
@@ -231,11 +243,13 @@ def upstream_columns(discovery: Discovery, node: str) -> list[str]:
 
 def downstream_consumers(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
     """Returns the services, models and deployments downstream of any of the nodes."""
-    readers = {reader for node in nodes for reader in discovery.index.readers(node)}
+    downstream_nodes = {
+        downstream_node for node in nodes for downstream_node in discovery.index.readers(node)
+    }
     return {
-        "services": _names_of_kind("service", readers),
-        "models": _names_of_kind("model", readers),
-        "deployments": discovery.deployed(_names_of_kind("deployment", readers)),
+        "services": _names_of_kind("service", downstream_nodes),
+        "models": _names_of_kind("model", downstream_nodes),
+        "deployments": discovery.deployed(_names_of_kind("deployment", downstream_nodes)),
     }
 
 
@@ -245,4 +259,4 @@ def _feature_names(nodes: Iterable[str]) -> list[str]:
 
 
 def _names_of_kind(kind: str, nodes: Iterable[str]) -> list[str]:
-    return sorted(t.removeprefix(f"{kind}/") for t in nodes if t.startswith(f"{kind}/"))
+    return sorted(node.removeprefix(f"{kind}/") for node in nodes if node.startswith(f"{kind}/"))

@@ -28,32 +28,32 @@ def build_lineage_graph(
     ``hidden`` counts the nodes that the caller cannot access. Raises NotFound if the node itself is
     missing or hidden.
     """
-    related = {root, *index.upstream_nodes(root), *index.readers(root)}
-    if len(related) == 1 or not is_visible(root):
+    related_nodes = {root, *index.upstream_nodes(root), *index.readers(root)}
+    if len(related_nodes) == 1 or not is_visible(root):
         raise NotFound(
             f'"{root}" not found',
             "Use the format feature/VIEW:FEATURE or column/SOURCE.COLUMN.",
         )
-    inputs = _expand_groups(index.edges_between(related))
-    nodes = {node for node in related if not _is_group(node)}
-    visible = {node for node in nodes if is_visible(node)}
+    get_inputs = _expand_groups(index.edges_between(related_nodes))
+    nodes = {node for node in related_nodes if not _is_group(node)}
+    visible_nodes = {node for node in nodes if is_visible(node)}
     links = [
         (upstream, downstream)
-        for downstream in sorted(visible)
-        for upstream in sorted(inputs(downstream))
-        if upstream in visible
+        for downstream in sorted(visible_nodes)
+        for upstream in sorted(get_inputs(downstream))
+        if upstream in visible_nodes
     ]
-    linked = {node for link in links for node in link} | ({root} & visible)
-    depths = _assign_layers(linked, links)
+    linked_nodes = {node for link in links for node in link} | ({root} & visible_nodes)
+    depths = _assign_layers(linked_nodes, links)
     return {
         "of": root,
         "things": [
             {"thing": node, "kind": kind, "name": name, "depth": depths[node]}
-            for node in sorted(linked, key=lambda node: (depths[node], node))
+            for node in sorted(linked_nodes, key=lambda node: (depths[node], node))
             for kind, _, name in [node.partition("/")]
         ],
         "links": [{"from": upstream, "to": downstream} for upstream, downstream in links],
-        "hidden": len(nodes) - len(visible),
+        "hidden": len(nodes) - len(visible_nodes),
     }
 
 
@@ -85,14 +85,14 @@ def _expand_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[st
         if not upstream.startswith("events/"):
             direct_inputs[downstream].append(upstream)
 
-    def inputs(node: str) -> Iterator[str]:
+    def iter_inputs(node: str) -> Iterator[str]:
         for upstream in direct_inputs[node]:
             if _is_group(upstream):
-                yield from inputs(upstream)
+                yield from iter_inputs(upstream)
             else:
                 yield upstream
 
-    return lambda node: frozenset(inputs(node))
+    return lambda node: frozenset(iter_inputs(node))
 
 
 def _assign_layers(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
@@ -105,14 +105,19 @@ def _assign_layers(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str
     def chain_length(feature: str) -> int:
         """Returns the length of the longest chain of features upstream of a feature."""
         return max(
-            (1 + chain_length(e) for e in inputs[feature] if e.startswith("feature/")), default=0
+            (
+                1 + chain_length(input_node)
+                for input_node in inputs[feature]
+                if input_node.startswith("feature/")
+            ),
+            default=0,
         )
 
-    kinds = {node: _NODE_KINDS.index(node.partition("/")[0]) for node in nodes}
+    kind_ranks = {node: _NODE_KINDS.index(node.partition("/")[0]) for node in nodes}
     max_chain_length = max(
-        (chain_length(node) for node, kind in kinds.items() if kind == 1), default=0
+        (chain_length(node) for node, kind in kind_ranks.items() if kind == 1), default=0
     )
     return {
         node: kind + (chain_length(node) if kind == 1 else max_chain_length if kind > 1 else 0)
-        for node, kind in kinds.items()
+        for node, kind in kind_ranks.items()
     }

@@ -61,7 +61,7 @@ class FeatureFilters:
 
     def chosen(self) -> dict[str, Any]:
         """Returns the filters that are not None, keyed by name."""
-        values = {part.name: getattr(self, part.name) for part in fields(self)}
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
         return {name: value for name, value in values.items() if value is not None}
 
 
@@ -88,29 +88,33 @@ class FeatureIndex:
         row = self._db.execute("SELECT catalog FROM revision").fetchone()
         return row[0] if row else ""
 
-    def refresh(self, stamps: Stamps, load: ResourceLoader, revision: str = "") -> int:
+    def refresh(self, stamps: Stamps, load_resources: ResourceLoader, revision: str = "") -> int:
         """Reindexes added, changed and deleted resources, and returns their count."""
-        changed = self._update(stamps, load)
-        incomplete = self._db.execute("SELECT 1 FROM resources WHERE stamp = '' LIMIT 1").fetchone()
+        changed_count = self._update(stamps, load_resources)
+        incomplete_row = self._db.execute(
+            "SELECT 1 FROM resources WHERE stamp = '' LIMIT 1"
+        ).fetchone()
         with self._transaction():
             self._db.execute("DELETE FROM revision")
-            self._db.execute("INSERT INTO revision VALUES (?)", ("" if incomplete else revision,))
-        return changed
+            self._db.execute(
+                "INSERT INTO revision VALUES (?)", ("" if incomplete_row else revision,)
+            )
+        return changed_count
 
-    def _update(self, stamps: Stamps, load: ResourceLoader) -> int:
+    def _update(self, stamps: Stamps, load_resources: ResourceLoader) -> int:
         if not self._changed_addresses(stamps):
             return 0
         with self._transaction():
-            changed = self._changed_addresses(stamps)
+            changed_addresses = self._changed_addresses(stamps)
             for table in _TABLES:
                 query = f"DELETE FROM {table} WHERE address = ?"
-                self._db.executemany(query, [(address,) for address in changed])
-            present = [address for address in changed if address in stamps]
-            if present:
-                resources, library = load(present)
+                self._db.executemany(query, [(address,) for address in changed_addresses])
+            existing_addresses = [address for address in changed_addresses if address in stamps]
+            if existing_addresses:
+                resources, library = load_resources(existing_addresses)
                 for resource in resources:
                     self._add(resource, stamps[resource.address], library)
-        return len(changed)
+        return len(changed_addresses)
 
     def page(
         self,
@@ -152,9 +156,9 @@ class FeatureIndex:
         query = "SELECT 1 FROM words WHERE instr(word, ?) LIMIT 1"
         return self._db.execute(query, (word,)).fetchone() is not None
 
-    def distinct_values(self, filter: str) -> list[str]:
+    def distinct_values(self, filter_name: str) -> list[str]:
         """Returns the distinct values of a filter field: owner, tag, entity or source."""
-        column = "tags" if filter == "tag" else filter
+        column = "tags" if filter_name == "tag" else filter_name
         rows = self._db.execute(f"SELECT DISTINCT {column} FROM features")
         # Tags are stored one per line.
         return sorted({value for (text,) in rows for value in text.split("\n")} - {""})
@@ -185,24 +189,26 @@ class FeatureIndex:
             ORDER BY reader, read"""
         return list(self._db.execute(query, {"things": orjson.dumps(sorted(nodes)).decode()}))
 
-    def _traverse(self, node: str, result: str, start: str) -> list[str]:
+    def _traverse(self, node: str, to_column: str, from_column: str) -> list[str]:
         query = f"""
             WITH RECURSIVE found (thing) AS (
                 SELECT :thing UNION
-                SELECT {result} FROM reads JOIN found ON {start} = found.thing)
+                SELECT {to_column} FROM reads JOIN found ON {from_column} = found.thing)
             SELECT thing FROM found WHERE thing != :thing ORDER BY thing"""
-        return [related for (related,) in self._db.execute(query, {"thing": node})]
+        return [related_node for (related_node,) in self._db.execute(query, {"thing": node})]
 
     def _changed_addresses(self, stamps: Stamps) -> list[str]:
         """Returns the addresses of added, deleted and modified resources.
 
         If anything changed, all request views are included too.
         """
-        indexed = dict(self._db.execute("SELECT address, stamp FROM resources"))
-        changed = [a for a in {**indexed, **stamps} if indexed.get(a) != stamps.get(a)]
-        if not changed:
+        indexed_stamps = dict(self._db.execute("SELECT address, stamp FROM resources"))
+        addresses = [
+            a for a in {**indexed_stamps, **stamps} if indexed_stamps.get(a) != stamps.get(a)
+        ]
+        if not addresses:
             return []
-        return sorted({*changed, *(a for a in stamps if a.startswith("RequestView/"))})
+        return sorted({*addresses, *(a for a in stamps if a.startswith("RequestView/"))})
 
     def _add(self, resource: Resource, stamp: str, library: Library) -> None:
         address, definition = resource.address, resource.definition
@@ -216,12 +222,18 @@ class FeatureIndex:
         )
         for row in rows:
             search_fields, tags = _search_fields(row), "\n".join(row["tags"])
-            filters = (row["entity"], row["source"], row["owner"], tags, bool(row["deprecated"]))
-            entry = self._db.execute(
-                _INSERT, (address, *filters, *search_fields, "\n".join(search_fields))
+            filter_values = (
+                row["entity"],
+                row["source"],
+                row["owner"],
+                tags,
+                bool(row["deprecated"]),
             )
-            blob = (entry.lastrowid, address, orjson.dumps(row))
-            self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", blob)
+            cursor = self._db.execute(
+                _INSERT, (address, *filter_values, *search_fields, "\n".join(search_fields))
+            )
+            row_values = (cursor.lastrowid, address, orjson.dumps(row))
+            self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", row_values)
         words = {word for row in rows for word in split_words(*_search_fields(row))}
         self._db.executemany("INSERT INTO words VALUES (?, ?)", [(address, w) for w in words])
         edges = [(address, *edge) for edge in lineage_edges(resource)]
@@ -246,11 +258,11 @@ _INSERT = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 def _search_fields(row: ListedFeature) -> tuple[str, str, str, str]:
     """Returns a feature's searchable fields: name, tags, description and definition."""
     metadata = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
-    texts = (
+    field_values = (
         row["ref"],
         *map(" ".join, (row["tags"], metadata, (row["expression"], *row["columns"]))),
     )
-    name, labels, description, definition = (text.lower() for text in texts)
+    name, labels, description, definition = (text.lower() for text in field_values)
     return name, labels, description, definition
 
 

@@ -30,7 +30,7 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
     if isinstance(definition, FeatureView | RequestView):
         return list(_view_edges(definition))
     if isinstance(definition, FeatureService):
-        return [(f"service/{definition.name}", _member_node(each)) for each in definition.views]
+        return [(f"service/{definition.name}", _member_node(member)) for member in definition.views]
     if resource.kind == "ModelFamily":
         return [(f"model/{resource.name}", f"service/{resource.spec['service']}")]
     if resource.kind == "Deployment":
@@ -39,24 +39,24 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
 
 
 def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
-    events, source, joined_features = f"events/{view.name}", "request", dict[str, str]()
+    events_node, source, joined_features = f"events/{view.name}", "request", dict[str, str]()
     if isinstance(view, FeatureView):
         source = view.source.name
-        yield from ((events, f"column/{source}.{column}") for column in view.columns_read({}))
+        yield from ((events_node, f"column/{source}.{column}") for column in view.columns_read({}))
         for join in view.source.joined_views:
             names = join.view.features
             joined_features |= {
                 joined_column(join.role, name): f"{join.view.name}:{name}" for name in names
             }
     for name, feature in view.features.items():
-        reader = f"feature/{view.name}:{name}"
-        yield f"feature/{view.name}:*", reader
+        feature_node = f"feature/{view.name}:{name}"
+        yield f"feature/{view.name}:*", feature_node
         if isinstance(feature, Aggregation):
-            yield reader, events
+            yield feature_node, events_node
             for column in feature.columns():
                 source_column = f"column/{source}.{column}"
                 yield (
-                    reader,
+                    feature_node,
                     f"feature/{joined_features[column]}"
                     if column in joined_features
                     else source_column,
@@ -65,13 +65,13 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
         for input_name in feature.names():
             if input_name.startswith("@"):
                 yield (
-                    reader,
+                    feature_node,
                     _feature_node(
                         input_name[1:] if ":" in input_name else f"{view.name}:{input_name[1:]}"
                     ),
                 )
             else:
-                yield reader, f"column/{source}.{input_name}"
+                yield feature_node, f"column/{source}.{input_name}"
 
 
 def _member_node(member: ServiceMember) -> str:

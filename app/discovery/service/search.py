@@ -40,7 +40,7 @@ def open_applied_index(platform: Platform) -> Iterator[Discovery]:
     index_path = path if os.access(path.parent, os.W_OK) else None
     with platform.catalog() as catalog, closing(FeatureIndex(index_path)) as index:
 
-        def load(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
+        def load_resources(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
             resources = _load_with_dependencies(catalog, addresses)
             library = Library()
             library.remember(*views_in(catalog.replaced("FeatureView")))
@@ -50,10 +50,10 @@ def open_applied_index(platform: Platform) -> Iterator[Discovery]:
 
         revision = catalog.revision()
         if index.revision() != revision:
-            index.refresh(catalog.resource_revisions(), load, revision)
+            index.refresh(catalog.resource_revisions(), load_resources, revision)
         yield Discovery(
             index,
-            library=lambda addresses: load(addresses)[1],
+            library=lambda addresses: load_resources(addresses)[1],
             deployed=lambda names: [_describe_deployment(catalog, name) for name in names],
         )
 
@@ -80,8 +80,8 @@ def search_index(
     If nothing matches, ``meant`` suggests a corrected query, or ``remarks`` lists the unknown
     filter values.
     """
-    index, search = discovery.index, SearchQuery(text)
-    page = index.page(filters, limit, offset, search if text else None)
+    index, query = discovery.index, SearchQuery(text)
+    page = index.page(filters, limit, offset, query if text else None)
     result: FeatureMatches = {
         "features": page.rows,
         "total": page.total,
@@ -92,7 +92,7 @@ def search_index(
         return result
     if (
         text
-        and (suggestion := correct_spelling(search, index.holds, index.spelling_candidates))
+        and (suggestion := correct_spelling(query, index.holds, index.spelling_candidates))
         is not None
     ):
         return {**result, "meant": suggestion.text}
@@ -105,19 +105,23 @@ def search_index(
 
 def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Resource]:
     """Loads resources, plus the views that any services and request views depend on."""
-    resources, pending = dict[str, Resource](), list(addresses)
-    while pending:
-        address = pending.pop()
-        stored = None if address in resources else catalog.find(*address.split("/", 1))
-        if stored is not None:
-            resources[address] = stored.resource
-            if stored.resource.kind in ("FeatureService", "RequestView"):
-                pending += dependencies_of(stored.resource)
+    resources, pending_addresses = dict[str, Resource](), list(addresses)
+    while pending_addresses:
+        address = pending_addresses.pop()
+        stored_resource = None if address in resources else catalog.find(*address.split("/", 1))
+        if stored_resource is not None:
+            resources[address] = stored_resource.resource
+            if stored_resource.resource.kind in ("FeatureService", "RequestView"):
+                pending_addresses += dependencies_of(stored_resource.resource)
     return resources
 
 
 def _describe_deployment(catalog: Catalog, name: str) -> DependentDeployment:
-    stored = catalog.get("Deployment", name)
-    serving = progress_from_status(stored.status).serving
-    model = str(stored.resource.spec["family"])
-    return {"name": name, "model": model, "version": serving.version if serving else None}
+    deployment = catalog.get("Deployment", name)
+    serving_version = progress_from_status(deployment.status).serving
+    model = str(deployment.resource.spec["family"])
+    return {
+        "name": name,
+        "model": model,
+        "version": serving_version.version if serving_version else None,
+    }

@@ -74,15 +74,17 @@ def predict_rows(
             reading_project = _output_project(catalog, project, version.family)
         spine = _resolve_table_name(platform, project, spine)
         spine = batch_table(platform, reading_project, spine) or spine
-    write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
+    write_predictions = partial(
+        _write_predictions, platform, version, spine, time_column, run, advance
+    )
     if not is_lake_table(out):
-        return write(format, part, out, project)
+        return write_predictions(format, part, out, project)
     with platform.catalog() as catalog:
         project = _output_project(catalog, project, version.family)
     with audit_failures(platform, "", version.name, "predict", f"out={out}, run={run}"):
         table = predictions_table(platform, project, _resolve_table_name(platform, project, out))
     with audit_attempt(platform, "", version.name, "predict", f"out={table}, run={run}"):
-        result = write(format, part, table, project)
+        result = write_predictions(format, part, table, project)
     if table != out:
         result["remarks"].append(f"In project {project}, {out} is stored as {table}.")
     return result
@@ -92,8 +94,8 @@ def _output_project(catalog: Catalog, project: str, family: str) -> str:
     """Returns the caller's project if it exists, or else the model's project."""
     if catalog.find("Project", project) is not None:
         return project
-    stored = catalog.find("ModelFamily", family)
-    return "" if stored is None else stored.resource.project
+    stored_family = catalog.find("ModelFamily", family)
+    return "" if stored_family is None else stored_family.resource.project
 
 
 def _resolve_table_name(platform: Platform, project: str, table: str) -> str:
@@ -105,66 +107,74 @@ def _write_predictions(
     version: ModelVersion,
     spine: str,
     time_column: str,
-    run: str,
-    advance: ProgressCallback,
-    format: Format | None,
+    run_id: str,
+    on_progress: ProgressCallback,
+    file_format: Format | None,
     part: str,
-    out: str,
+    destination: str,
     project: str,
 ) -> BatchPredictionResult:
-    if not _RUN_ID_PATTERN.fullmatch(run):
-        raise BadInput(f"{run!r} is not a valid run ID", "Use letters, digits, dots and dashes.")
+    if not _RUN_ID_PATTERN.fullmatch(run_id):
+        raise BadInput(f"{run_id!r} is not a valid run ID", "Use letters, digits, dots and dashes.")
     check_whole(version)
     digest = version.package(part)
     artifact_path = platform.artifacts().path
     package = load_package(artifact_path(digest), digest)
     plan, output_spec = package.plan, package.manifest.answer
-    model = BatchModel(version.family, version.version, digest, artifact_path, run)
-    is_table, lake = is_lake_table(out), platform.lake()
-    path = platform.home.reports / "predictions.parquet" if is_table else Path(out)
+    model = BatchModel(version.family, version.version, digest, artifact_path, run_id)
+    is_table, lake = is_lake_table(destination), platform.lake()
+    path = platform.home.reports / "predictions.parquet" if is_table else Path(destination)
     if is_table:
-        if out in lake.tables() and run in lake.describe(out).digests:
-            what = f"{out} already contains predictions from run {run}"
-            raise Conflict(what, "Pass a different ID with --run.")
+        if destination in lake.tables() and run_id in lake.describe(destination).digests:
+            message = f"{destination} already contains predictions from run {run_id}"
+            raise Conflict(message, "Pass a different ID with --run.")
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
     with scratch_beside(path) as folder:
-        rows, joined, remarks = Path(spine), folder / "joined.parquet", Remarks()
+        rows, joined_path, remarks = Path(spine), folder / "joined.parquet", Remarks()
         if is_lake_table(spine):
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
-        rows = cast_spine_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
-        report = create_join(platform, advance)(plan, rows, joined, time_column=time_column)
-        check_columns(pq.read_schema(joined).names, output_spec)
+        rows = cast_spine_file(
+            plan, rows, time_column, file_format, folder / "typed.parquet", remarks
+        )
+        join_report = create_join(platform, on_progress)(
+            plan, rows, joined_path, time_column=time_column
+        )
+        check_columns(pq.read_schema(joined_path).names, output_spec)
         value_remarks = [
-            *bad_value_remarks(plan, report.bad_values, report.rows),
-            *empty_feature_remarks(plan, joined),
-            *expired_join_remarks(platform, plan, rows, time_column, report.snapshots),
-            *join_constant_remarks(plan, joined, lake, report.snapshots),
+            *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
+            *empty_feature_remarks(plan, joined_path),
+            *expired_join_remarks(platform, plan, rows, time_column, join_report.snapshots),
+            *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
         ]
-        conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))
-        target = folder / "predicted.parquet" if is_table else path
-        count = _predict(platform, model, joined, target, advance)
+        conflicts = list(
+            stored_remarks(
+                (view_plan.view for view_plan in plan.views), lake, join_report.snapshots
+            )
+        )
+        predictions_path = folder / "predicted.parquet" if is_table else path
+        count = _predict(platform, model, joined_path, predictions_path, on_progress)
         if is_table:
-            predictions = pq.read_table(target)
+            predictions = pq.read_table(predictions_path)
             with platform.catalog() as catalog:
-                _check_source_timestamps(catalog, out, predictions)
+                _check_source_timestamps(catalog, destination, predictions)
             markers = {
                 TABLE_PROJECT: project,
-                **_build_lineage_entries(lake, spine, out, version.family),
+                **_build_lineage_entries(lake, spine, destination, version.family),
             }
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
-                lake.create(TableSpec(out, predictions.schema.remove_metadata()))
-                lake.append(out, predictions, digest=run, summary=markers)
+                lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
+                lake.append(destination, predictions, digest=run_id, summary=markers)
     return {
-        "out": out,
+        "out": destination,
         "rows": count,
         "family": model.family,
         "version": model.version,
         "digest": model.digest,
-        "run": run,
-        "snapshots": dict(report.snapshots),
+        "run": run_id,
+        "snapshots": dict(join_report.snapshots),
         "remarks": [*remarks.texts(), *value_remarks, *conflicts],
     }
 
@@ -172,31 +182,37 @@ def _write_predictions(
 def _check_source_timestamps(catalog: Catalog, table: str, predictions: pa.Table) -> None:
     """Raises BadInput if the table backs a source and any row is missing a required timestamp."""
     resources = catalog.resources("Source")
-    sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
-    for source in (each for each in sources if isinstance(each, Source)):
+    sources = (
+        resource.definition
+        for resource in resources
+        if resource.spec["definition"]["table"] == table
+    )
+    for source in (resource for resource in sources if isinstance(resource, Source)):
         for name in (source.event_time, source.available_at):
             column = predictions[name] if name in predictions.column_names else None
-            missing = len(predictions)
+            missing_count = len(predictions)
             if column is not None and pa.types.is_timestamp(column.type):
-                missing = column.null_count
-            if missing:
+                missing_count = column.null_count
+            if missing_count:
                 raise BadInput(
                     f"{table} backs source {source.name}, which requires a timestamp in "
-                    f"{name!r}; {missing:,} of {len(predictions):,} rows are missing it",
+                    f"{name!r}; {missing_count:,} of {len(predictions):,} rows are missing it",
                     "Choose another table with --out, or write to a file and load it with "
                     f"tondo features ingest {source.name} FILE, which validates the rows.",
                 )
 
 
-def _build_lineage_entries(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
+def _build_lineage_entries(
+    lake: Lake, spine: str, output_table: str, family: str
+) -> dict[str, str]:
     """Builds the snapshot summary entries that record where the predictions came from.
 
     If the table contains predictions from a release that did not record lineage, an empty origin is
     added for those rows.
     """
     entries = origin_summary_entry(Origin(spine if is_lake_table(spine) else "", family=family))
-    if out in lake.tables():
-        table = lake.describe(out)
+    if output_table in lake.tables():
+        table = lake.describe(output_table)
         if (
             table.rows
             and OUTPUT_COLUMNS[1] in table.schema.names
@@ -212,13 +228,17 @@ def is_lake_table(name: str) -> bool:
 
 
 def _predict(
-    platform: Platform, model: BatchModel, joined: Path, out: Path, advance: ProgressCallback
+    platform: Platform,
+    model: BatchModel,
+    joined_path: Path,
+    out: Path,
+    on_progress: ProgressCallback,
 ) -> int:
     """Scores the joined rows into ``out``, staging them in shared storage for remote nodes."""
-    rows = pq.read_metadata(joined).num_rows
-    run, exchange = select_runner(platform, "predictions", rows, advance)
-    if not exchange:
-        return predict_file(model, joined, out, joined.parent, run)
-    with scratch_at(exchange) as scratch:
-        open_storage(scratch).upload(joined, joined.name)
-        return predict_file(model, f"{scratch}/{joined.name}", out, scratch, run)
+    rows = pq.read_metadata(joined_path).num_rows
+    runner, exchange_location = select_runner(platform, "predictions", rows, on_progress)
+    if not exchange_location:
+        return predict_file(model, joined_path, out, joined_path.parent, runner)
+    with scratch_at(exchange_location) as scratch_dir:
+        open_storage(scratch_dir).upload(joined_path, joined_path.name)
+        return predict_file(model, f"{scratch_dir}/{joined_path.name}", out, scratch_dir, runner)

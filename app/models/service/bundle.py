@@ -80,8 +80,10 @@ def is_bundle(file: Path) -> bool:
             return stream.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
 
 
-def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path], key: Path) -> str:
-    """Writes a bundle and signs it with the private key in the file ``key``.
+def write_bundle(
+    file: Path, record: BundleRecord, artifacts: Mapping[str, Path], key_file: Path
+) -> str:
+    """Writes a bundle and signs it with the private key in the file ``key_file``.
 
     The record must contain the digests of the artifacts. Returns the public key.
     """
@@ -94,7 +96,7 @@ def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path]
             files |= {f"{name}/{path.relative_to(artifact).as_posix()}": path for path in paths}
     sizes = {name: path.stat().st_size for name, path in files.items()}
     content = orjson.dumps({"format": FORMAT, **record, "files": sizes})
-    signature = sign(key, _SIGNATURE_PREFIX + content)
+    signature = sign(key_file, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr(_RECORD_FILE, content)
         archive.writestr(_SIGNATURE_FILE, orjson.dumps(asdict(signature)))
@@ -122,17 +124,17 @@ def open_bundle(file: Path) -> Iterator[Bundle]:
 
 
 def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
-    if any(each.compress_type not in _COMPRESSION_METHODS for each in archive.infolist()):
+    if any(entry.compress_type not in _COMPRESSION_METHODS for entry in archive.infolist()):
         raise DamagedData("unsupported compression method", _REEXPORT_HINT)
     if _SIGNATURE_FILE not in archive.namelist():
         raise BadInput("the file is not signed", "Create the file with tondo models export.")
     content = _read_entry(archive, _RECORD_FILE)
     try:
         signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE_FILE)))
-        is_signed = signature.fits(_SIGNATURE_PREFIX + content)
+        is_signature_valid = signature.fits(_SIGNATURE_PREFIX + content)
     except (TypeError, ValueError):
-        is_signed = False
-    if not is_signed:
+        is_signature_valid = False
+    if not is_signature_valid:
         raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
     if record["format"] != FORMAT:

@@ -53,7 +53,7 @@ def compress(
             f"{version.name} is a two-tower model, which cannot be compressed",
             "Train it with smaller layers: --set hidden=[32]",
         )
-    limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
+    loss_limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("load inputs", 0, 0)
     with restore_run_inputs(platform, version) as run:
         context = RunContext(
@@ -67,20 +67,20 @@ def compress(
         )
         served_features = _served_features(platform, run.frame.plan)
         with retraining_slot(platform, version, run):
-            candidates, skipped = build_variants(
-                context, version.version, package, limit, served_features
+            candidates, skipped_variants = build_variants(
+                context, version.version, package, loss_limit, served_features
             )
-        best, reason = select_variant(candidates, limit)
-        should_register = register and best.name != ORIGINAL
+        best_variant, reason = select_variant(candidates, loss_limit)
+        should_register = register and best_variant.name != ORIGINAL
         return {
             "model": version.name,
             "metric": version.primary_metric,
-            "maxLoss": limit,
+            "maxLoss": loss_limit,
             "variants": [_variant_row(variant) for variant in candidates],
-            "notMade": skipped,
-            "picked": best.name,
+            "notMade": skipped_variants,
+            "picked": best_variant.name,
             "why": reason,
-            "registered": _register_variant(platform, version, run, best, advance)
+            "registered": _register_variant(platform, version, run, best_variant, advance)
             if should_register
             else None,
         }
@@ -100,8 +100,8 @@ def _register_variant(
     platform: Platform,
     version: ModelVersion,
     run: RecordedRun,
-    best: Variant,
-    advance: ProgressCallback,
+    variant: Variant,
+    on_progress: ProgressCallback,
 ) -> TrainingResult:
     """Registers a variant in a new run, reusing the original version's data and gates."""
     lineage, run_id = version.lineage, new_run_id(version.family)
@@ -117,11 +117,11 @@ def _register_variant(
         plans={version.service: run.frame.plan},
         parents=(version.version,),
     )
-    reason = f"{best.name} variant of {version.name}"
+    reason = f"{variant.name} variant of {version.name}"
     request = RunRequest(version.family, {}, run_id=run_id, why=reason)
-    model = replace(best.model, baselines=(), step_resources={})  # it is trained already
+    model = replace(variant.model, baselines=(), step_resources={})  # it is trained already
     with (
-        control(platform, f"tondo models compress {version.name}") as commands,
+        control(platform, f"tondo models compress {version.name}") as control_service,
         hold_run_lock(folder),
     ):
         return Run(
@@ -130,8 +130,8 @@ def _register_variant(
             model=model,
             file=run.file,
             cluster=platform.cluster(),
-            commands=commands,
-            advance=advance,
+            commands=control_service,
+            advance=on_progress,
             code=inputs.code,
             recorded_inputs=inputs,
         ).recorded()

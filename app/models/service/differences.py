@@ -39,10 +39,13 @@ def measure_difference(
     raises the errors of ``restore_run_inputs``.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
-    old, new = (Label(each.target, each.lineage.training_set) for each in (older, newer))
-    if reason := label_change(old, new, platform.home.training_sets):
-        what = f"{older.name} and {newer.name} are not comparable, because {reason}"
-        raise BadInput(what, "Compare versions that were trained on the same label.")
+    old_label, new_label = (
+        Label(model_version.target, model_version.lineage.training_set)
+        for model_version in (older, newer)
+    )
+    if reason := label_change(old_label, new_label, platform.home.training_sets):
+        message = f"{older.name} and {newer.name} are not comparable, because {reason}"
+        raise BadInput(message, "Compare versions that were trained on the same label.")
     packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
     advance("load test rows", 0, 0)
     with restore_run_inputs(platform, newer) as run:
@@ -62,27 +65,28 @@ def measure_difference(
         if older_package.manifest.answer != output_spec or not covers(
             run.frame.plan, older_package.plan
         ):
-            what = f"{older.name} has different outputs or features than {newer.name}"
-            raise BadInput(what, "Retrain the older version.")
-        unseen, _ = unseen_rows(
+            message = f"{older.name} has different outputs or features than {newer.name}"
+            raise BadInput(message, "Retrain the older version.")
+        unseen_indexes, _ = unseen_rows(
             run.model, test_split, load_seen_rows(older, platform.home.training_sets)
         )
-        if len(unseen) < min(MIN_UNSEEN_ROWS, len(test_split.label)):
-            what = f"{older.name} may have been trained on the test rows of {newer.name}"
-            raise BadInput(what, "Train a version with a more recent test set.")
+        if len(unseen_indexes) < min(MIN_UNSEEN_ROWS, len(test_split.label)):
+            message = f"{older.name} may have been trained on the test rows of {newer.name}"
+            raise BadInput(message, "Train a version with a more recent test set.")
         rows = [
-            _score(packages[version.name], test_split).take(unseen) for version in (first, second)
+            _score(packages[version.name], test_split).take(unseen_indexes)
+            for version in (first, second)
         ]
     metric = newer.primary_metric
     first_value, second_value = [
-        MEASURES[output_spec.kind][metric](each, output_spec) for each in rows
+        MEASURES[output_spec.kind][metric](model_version, output_spec) for model_version in rows
     ]
     change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {
         "metric": metric,
-        "rows": len(unseen),
+        "rows": len(unseen_indexes),
         "first": first_value,
         "second": second_value,
         "difference": change,

@@ -41,8 +41,8 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
     with platform.gallery() as gallery, platform.catalog() as catalog:
         version = find_version(gallery, reference)
         if has_active_run(catalog, version):
-            what = f"the training run for {version.name} has not finished, so gates are pending"
-            raise Conflict(what, "Wait for the run to finish.")
+            message = f"the training run for {version.name} has not finished, so gates are pending"
+            raise Conflict(message, "Wait for the run to finish.")
         failure = gate_failure(catalog, version)
     check_whole(version)
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
@@ -55,7 +55,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
 
 
 def import_file(
-    platform: Platform, request: RunRequest, trust: Iterable[str], advance: ProgressCallback
+    platform: Platform, request: RunRequest, trust: Iterable[str], on_progress: ProgressCallback
 ) -> TrainingResult | ImportedModel:
     """Registers a model file, or a version that another installation exported.
 
@@ -66,23 +66,23 @@ def import_file(
     assert request.file is not None
     if not request.file.exists():
         raise NotFound(f"file {request.file} not found", "Check the path.")
-    trusted = {validate_public_key(key) for key in trust}
+    trusted_keys = {validate_public_key(key) for key in trust}
     if not is_bundle(request.file):
-        if trusted:
-            what = f"{request.file.name} was not written by tondo models export"
-            raise BadInput(what, "Remove --trust: only exported versions are signed.")
-        return run_in_process(platform, request, advance)
+        if trusted_keys:
+            message = f"{request.file.name} was not written by tondo models export"
+            raise BadInput(message, "Remove --trust: only exported versions are signed.")
+        return run_in_process(platform, request, on_progress)
     options = request.project, request.promote, request.fill, request.positive_class
     if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(
             f"{request.file.name} is an exported version, so it can only be imported unchanged",
             "Remove all options except --trust. Promote it with tondo models promote.",
         )
-    return import_version(platform, request.family, request.file, trusted)
+    return import_version(platform, request.family, request.file, trusted_keys)
 
 
 def import_version(
-    platform: Platform, family: str, file: Path, trusted: Iterable[str]
+    platform: Platform, family: str, file: Path, extra_keys: Iterable[str]
 ) -> ImportedModel:
     """Registers an exported version as its family's next version.
 
@@ -90,7 +90,7 @@ def import_version(
     writing anything if the file is untrusted or corrupt.
     """
     installation_key = installation_public_key(platform.home.signing_key)
-    trusted_keys = {*trusted, *platform.settings.models.keys, installation_key}
+    trusted_keys = {*extra_keys, *platform.settings.models.keys, installation_key}
     with open_bundle(file) as bundle:
         if bundle.signer not in trusted_keys:
             raise BadInput(
@@ -98,24 +98,28 @@ def import_version(
                 "If that is the sender's key, add --trust KEY, or set models.trusted_keys.",
             )
         try:
-            source = from_data(bundle.record["version"])
+            exported_version = from_data(bundle.record["version"])
         except DamagedData:  # the signature is valid, so this is not corruption
             raise BadInput(
                 "the file was written by a newer Tondo release", "Upgrade Tondo."
             ) from None
-        if source.family != family:
-            raise BadInput(f"the exported version belongs to family {source.family}, not {family}")
+        if exported_version.family != family:
+            raise BadInput(
+                f"the exported version belongs to family {exported_version.family}, not {family}"
+            )
         # Extract on the artifact disk, which has the most space.
         platform.home.artifacts.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".part-", dir=platform.home.artifacts) as scratch:
-            folder = Path(scratch)
+        with tempfile.TemporaryDirectory(
+            prefix=".part-", dir=platform.home.artifacts
+        ) as scratch_dir:
+            folder = Path(scratch_dir)
             bundle.extract(folder)
-            _check_artifacts(source, folder)
-            for name, _ in _artifacts(source):
+            _check_artifacts(exported_version, folder)
+            for name, _ in _artifacts(exported_version):
                 platform.artifacts().put(folder / name)
-    with control(platform, "tondo models import") as commands:
-        gallery = controlled_gallery(platform, commands)
-        version = gallery.create(_build_imported_version(source, bundle))
+    with control(platform, "tondo models import") as control_service:
+        gallery = controlled_gallery(platform, control_service)
+        version = gallery.create(_build_imported_version(exported_version, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())
     origin = version.lineage.origin.copy()

@@ -18,10 +18,10 @@ def model_file(source: str | Path) -> Iterator[Path]:
     from tondo.training.package.mlflow import pack_mlflow_model
 
     with TemporaryDirectory(prefix="tondo-mlflow-") as temp_dir:
-        scratch, path = Path(temp_dir), Path(source)
+        scratch_dir, path = Path(temp_dir), Path(source)
         if str(source).startswith(_MLFLOW_SCHEMES):
-            path = _download(str(source), scratch / "saved")
-        yield pack_mlflow_model(path, scratch) if path.is_dir() else path
+            path = _download(str(source), scratch_dir / "saved")
+        yield pack_mlflow_model(path, scratch_dir) if path.is_dir() else path
 
 
 def _download(uri: str, folder: Path) -> Path:

@@ -55,17 +55,20 @@ class PruningPlan:
     @property
     def to_prune(self) -> list[PruningCandidate]:
         """The versions whose packages will be deleted."""
-        return [each for each in self.old if not each.kept_for]
+        return [candidate for candidate in self.old if not candidate.kept_for]
 
     @property
     def sizes(self) -> dict[str, int]:
         """The size in bytes of each package to delete, by digest."""
-        return {**self.left, **{each.version.digest: each.bytes for each in self.to_prune}}
+        return {
+            **self.left,
+            **{candidate.version.digest: candidate.bytes for candidate in self.to_prune},
+        }
 
     def data(self) -> ModelPruningResult:
         """Returns the plan in JSON form, with the total bytes to free."""
         return {
-            "versions": [each.data() for each in self.old],
+            "versions": [candidate.data() for candidate in self.old],
             "packages": len(self.sizes),
             "bytes": sum(self.sizes.values()),
         }
@@ -78,7 +81,7 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
     family are always retained.
     """
     cutoff, artifacts = platform.clock.now() - older_than, platform.artifacts()
-    find_usage, reasons, orphaned = (
+    find_usage, retention_reasons, orphaned_packages = (
         _usage_lookup(platform),
         list[tuple[ModelVersion, str]](),
         dict[str, int](),
@@ -86,34 +89,38 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
     with platform.gallery() as gallery:
         for family in gallery.families():
             versions = gallery.list(family)
-            intact = [version for version in versions if version.pruned_at is None]
-            in_use = {v.version: reason for v in intact if (reason := find_usage(v))}
+            unpruned_versions = [version for version in versions if version.pruned_at is None]
+            usage_by_version = {
+                v.version: reason for v in unpruned_versions if (reason := find_usage(v))
+            }
             moves = gallery.history(family)
-            reasons += reasons_to_keep(intact, moves, in_use, keep=keep, before=cutoff)
+            retention_reasons += reasons_to_keep(
+                unpruned_versions, moves, usage_by_version, keep=keep, before=cutoff
+            )
             digests = {v.digest for v in versions if v.pruned_at and v.digest in artifacts}
-            orphaned |= {
+            orphaned_packages |= {
                 digest: artifacts.size(digest)
                 for digest in digests
                 if not _referencing_versions(gallery, digest)
             }
-        to_prune = {version.name for version, reason in reasons if not reason}
+        names_to_prune = {version.name for version, reason in retention_reasons if not reason}
 
         def sharing_reason(version: ModelVersion) -> str:
             """Returns a reason to retain the package if a retained version shares it."""
-            users = (
+            sharing_versions = (
                 name
                 for name in _referencing_versions(gallery, version.digest)
-                if name not in to_prune
+                if name not in names_to_prune
             )
-            return next((f"package of {name}" for name in users), "")
+            return next((f"package of {name}" for name in sharing_versions), "")
 
         candidates = [
             PruningCandidate(
                 version, artifacts.size(version.digest), reason or sharing_reason(version)
             )
-            for version, reason in reasons
+            for version, reason in retention_reasons
         ]
-    return PruningPlan(cutoff, tuple(candidates), orphaned)
+    return PruningPlan(cutoff, tuple(candidates), orphaned_packages)
 
 
 def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
@@ -122,19 +129,23 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     Versions that came into use after planning are skipped.
     """
     find_usage = _usage_lookup(platform)
-    names = [(v.family, v.version) for old in plan.to_prune if not find_usage(v := old.version)]
-    with control(platform, caller) as commands:
-        gallery = controlled_gallery(platform, commands)
+    names = [
+        (version.family, version.version)
+        for candidate in plan.to_prune
+        if not find_usage(version := candidate.version)
+    ]
+    with control(platform, caller) as control_service:
+        gallery = controlled_gallery(platform, control_service)
         for start in range(0, len(names), _BATCH_SIZE):
             gallery.prune(names[start : start + _BATCH_SIZE], actor=whoami())
-    artifacts, freed = platform.artifacts(), 0
+    artifacts, freed_bytes = platform.artifacts(), 0
     # Copying a home resets file times, so require an age of at most one day.
     cutoff = max(plan.before, platform.clock.now() - DAY)
     with platform.gallery() as gallery:
         for digest, size in plan.sizes.items():
             if not _referencing_versions(gallery, digest) and artifacts.remove(digest, cutoff):
-                freed += size
-    return freed
+                freed_bytes += size
+    return freed_bytes
 
 
 def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
@@ -150,33 +161,35 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
             current_state(platform, run) for run in catalog.list_by_phase("Run", *ACTIVE_PHASES)
         ]
     active_runs = {
-        r.resource.spec["model"]: r.resource.address
-        for r in runs
-        if r.status.phase in ACTIVE_PHASES
+        active_run.resource.spec["model"]: active_run.resource.address
+        for active_run in runs
+        if active_run.status.phase in ACTIVE_PHASES
     }
-    deployed = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
-    families = {DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployed}
+    deployment_specs = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
+    families = {
+        DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployment_specs
+    }
     has_served = cache(partial(logged_version_filter, platform.lake()))
     consumers: dict[Any, str] = {}
     """Maps a (family, version) pair or a package digest to the resource that uses it."""
-    for stored in resources:
-        spec, detail = stored.resource.spec, stored.status.detail
+    for stored_resource in resources:
+        spec, detail = stored_resource.resource.spec, stored_resource.status.detail
         family = spec.get("family") or families.get(spec.get("model", ""))
         versions = [
             *((family, number) for number in _version_numbers([spec, detail])),
             *_digests(detail),
         ]
-        consumers |= dict.fromkeys(versions, stored.resource.address)
+        consumers |= dict.fromkeys(versions, stored_resource.resource.address)
 
-    def used_by(v: ModelVersion) -> str:
+    def find_usage(version: ModelVersion) -> str:
         consumer = (
-            active_runs.get(v.family)
-            or consumers.get((v.family, v.version))
-            or consumers.get(v.digest)
+            active_runs.get(version.family)
+            or consumers.get((version.family, version.version))
+            or consumers.get(version.digest)
         )
-        return consumer or ("logged answers" if has_served(v.family)(v.version) else "")
+        return consumer or ("logged answers" if has_served(version.family)(version.version) else "")
 
-    return used_by
+    return find_usage
 
 
 def _version_numbers(data: Any) -> Iterator[int]:
@@ -188,8 +201,8 @@ def _version_numbers(data: Any) -> Iterator[int]:
         data = data.values()
     elif not isinstance(data, list | tuple):
         return
-    for part in data:
-        yield from _version_numbers(part)
+    for child in data:
+        yield from _version_numbers(child)
 
 
 def _digests(data: Any) -> Iterator[str]:
@@ -197,8 +210,8 @@ def _digests(data: Any) -> Iterator[str]:
     if isinstance(data, Mapping):
         if isinstance(data.get("digest"), str):
             yield data["digest"].partition("/")[0]
-        for part in data.values():
-            yield from _digests(part)
+        for child in data.values():
+            yield from _digests(child)
 
 
 def _referencing_versions(gallery: Gallery, digest: str) -> list[str]:

@@ -72,8 +72,8 @@ def restore_run_inputs(platform: Platform, version: ModelVersion) -> Iterator[Re
             "Import that file again: tondo models import",
         )
     platform.home.training.mkdir(parents=True, exist_ok=True)  # all nodes share its disk
-    scratch = tempfile.TemporaryDirectory(prefix="rebuild-", dir=platform.home.training)
-    with _restore_code(platform, version) as file, scratch as name:
+    scratch_dir = tempfile.TemporaryDirectory(prefix="rebuild-", dir=platform.home.training)
+    with _restore_code(platform, version) as file, scratch_dir as name:
         folder = Path(name)
         plan = _restore_plan(platform, version, file)
         record = {"id": lineage.training_set, "snapshots": lineage.snapshots}
@@ -98,8 +98,8 @@ def retraining_slot(platform: Platform, version: ModelVersion, run: RecordedRun)
         yield
 
 
-def _missing_input_error(version: ModelVersion, what: str, hint: str) -> NotFound:
-    return NotFound(f"{version.name} cannot be rebuilt: {what}", hint)
+def _missing_input_error(version: ModelVersion, reason: str, hint: str) -> NotFound:
+    return NotFound(f"{version.name} cannot be rebuilt: {reason}", hint)
 
 
 def _restore_train_step(
@@ -147,18 +147,18 @@ def _check_out(project: Path, commit: str, folder: str) -> bool:
     """Extracts the project at a commit into a folder; returns False if Git fails."""
     command = ["git", "-C", str(project), "archive", "--format=tar", commit, "."]
     try:
-        git = subprocess.run(command, capture_output=True, check=True, timeout=60)
+        process = subprocess.run(command, capture_output=True, check=True, timeout=60)
     except (OSError, subprocess.SubprocessError):
         return False
-    with tarfile.open(fileobj=io.BytesIO(git.stdout)) as archive:
+    with tarfile.open(fileobj=io.BytesIO(process.stdout)) as archive:
         archive.extractall(folder, filter="data")
     return True
 
 
 def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
     """Returns the path of the version's training rows, rejoining them if the file is missing."""
-    id = version.lineage.training_set
-    if not id:
+    set_id = version.lineage.training_set
+    if not set_id:
         served_path = platform.home.training / version.lineage.run_id / "served.parquet"
         if served_path.exists():
             return served_path
@@ -168,14 +168,14 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
             "Retrain the model.",
         )
     try:
-        training_set = load_training_set(platform.home.training_sets / id)
+        training_set = load_training_set(platform.home.training_sets / set_id)
     except NotFound:
         raise _missing_input_error(
-            version, f"its training set {id} is missing", "Retrain the model."
+            version, f"its training set {set_id} is missing", "Retrain the model."
         ) from None
     if training_set.erased:
         raise Conflict(
-            f"{version.name} cannot be rebuilt: rows or source events in its training set {id} "
+            f"{version.name} cannot be rebuilt: rows or source events in its training set {set_id} "
             "were erased",
             "Retrain the model on the remaining data.",
         )
@@ -193,14 +193,16 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
     except (NotFound, DamagedData):
         library = load_library(import_folders(file)[1], platform.known_views())
         plan = resolve(platform.with_table_schemas(library), version.service)
-    features = {part.role: part.view.fingerprint for part in plan.views}
-    changed = [
-        name for name, digest in version.lineage.features.items() if features.get(name) != digest
+    fingerprints = {view_plan.role: view_plan.view.fingerprint for view_plan in plan.views}
+    changed_views = [
+        name
+        for name, digest in version.lineage.features.items()
+        if fingerprints.get(name) != digest
     ]
-    if changed:
+    if changed_views:
         raise _missing_input_error(
             version,
-            f"the model package is missing, and {', '.join(changed)} has been redefined",
+            f"the model package is missing, and {', '.join(changed_views)} has been redefined",
             "Restore the package, or the definitions that the version was trained with.",
         )
     return plan
@@ -231,46 +233,48 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
         was_lost = version.digest not in ports.artifacts
         ports.artifacts.put(package.path)
     if version.pruned_at is not None:
-        with control(platform, "tondo models rebuild") as commands:
-            gallery = controlled_gallery(platform, commands)
+        with control(platform, "tondo models rebuild") as control_service:
+            gallery = controlled_gallery(platform, control_service)
             gallery.restore(version.family, version.version, actor=whoami())
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
 
 
 def _digest_mismatch_error(
-    platform: Platform, version: ModelVersion, rebuilt: Package
+    platform: Platform, version: ModelVersion, new_package: Package
 ) -> DamagedData:
-    recorded, current = version.lineage.environment, environment()
+    recorded_env, current_env = version.lineage.environment, environment()
     # Ignore libraries that were not recorded, since their earlier versions are unknown.
-    changed = [
-        f"{name} {recorded[name]} → {current.get(name, 'missing')}"
-        for name in sorted(recorded)
-        if recorded[name] != current.get(name)
+    env_changes = [
+        f"{name} {recorded_env[name]} → {current_env.get(name, 'missing')}"
+        for name in sorted(recorded_env)
+        if recorded_env[name] != current_env.get(name)
     ]
-    digests = f"{version.digest[:12]}…, but the rebuild produced {rebuilt.digest[:12]}…"
-    predictions = _prediction_difference(platform, version, rebuilt)
+    digest_note = f"{version.digest[:12]}…, but the rebuild produced {new_package.digest[:12]}…"
+    prediction_note = _prediction_difference(platform, version, new_package)
     return DamagedData(
-        f"{version.name} has the digest {digests}{predictions}",
-        f"These libraries have changed since training: {', '.join(changed)}."
-        if changed
+        f"{version.name} has the digest {digest_note}{prediction_note}",
+        f"These libraries have changed since training: {', '.join(env_changes)}."
+        if env_changes
         else "No recorded library has changed. A different CPU or thread count can affect "
         "rounding. Also check for changes to Tondo, other libraries, or code outside the "
         "model's folder.",
     )
 
 
-def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: Package) -> str:
+def _prediction_difference(platform: Platform, version: ModelVersion, new_package: Package) -> str:
     """Describes how much the predictions differ, or returns "" if that is unknown."""
     try:
-        stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
+        stored_samples = load_package(
+            platform.artifacts().path(version.digest), version.digest
+        ).samples()
     except (NotFound, DamagedData):
         return ""
     max_difference = difference_from_recorded(
-        recorded_scores(stored), recorded_scores(rebuilt.samples())
+        recorded_scores(stored_samples), recorded_scores(new_package.samples())
     )
     if not math.isfinite(max_difference):
         return ""
-    rows = f"; predictions on {stored.num_rows} sample rows"
+    rows = f"; predictions on {stored_samples.num_rows} sample rows"
     if max_difference <= RECORDED_TOLERANCE:
         return f"{rows} are the same up to rounding"
     return f"{rows} differ by up to {max_difference:.2g}"

@@ -55,7 +55,7 @@ def versions(platform: Platform, family: str | None = None) -> list[ListedModel]
     """Lists model versions by family and number, optionally for one family."""
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
-        return [row for each in families for row in rows(gallery, gallery.list(each))]
+        return [row for family_name in families for row in rows(gallery, gallery.list(family_name))]
 
 
 def model_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
@@ -65,8 +65,13 @@ def model_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
         "digest": version.digest,
         "service": version.service,
         "metrics": [
-            {"name": m.name, "value": m.value, "split": m.split, "segment": m.segment}
-            for m in version.metrics
+            {
+                "name": metric.name,
+                "value": metric.value,
+                "split": metric.split,
+                "segment": metric.segment,
+            }
+            for metric in version.metrics
         ],
         "primary_metric": version.primary_metric,
         "lineage": _provenance(version.lineage),
@@ -187,10 +192,15 @@ def compare(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric
     keys = [(m.name, m.split, m.segment) for version in (left, right) for m in version.metrics]
     rows: list[ComparedModelMetric] = []
     for name, split, segment in dict.fromkeys(keys):
-        a, b = left.metric(name, split, segment), right.metric(name, split, segment)
+        left_value, right_value = (
+            left.metric(name, split, segment),
+            right.metric(name, split, segment),
+        )
         label = ".".join(part for part in (split, segment, name) if part)
-        difference = None if a is None or b is None else b - a
-        rows.append({"metric": label, "first": a, "second": b, "difference": difference})
+        difference = None if left_value is None or right_value is None else right_value - left_value
+        rows.append(
+            {"metric": label, "first": left_value, "second": right_value, "difference": difference}
+        )
     return rows
 
 
@@ -206,29 +216,29 @@ def move_alias(
         raise BadInput("a forced promotion needs a reason for the audit log", "Add --reason.")
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
-        current = registry.aliases_of(gallery.history(version.family)).get(alias)
-        check_gates = alias == CHAMPION and not force and current != version.version
+        current_version = registry.aliases_of(gallery.history(version.family)).get(alias)
+        should_check_gates = alias == CHAMPION and not force and current_version != version.version
         block_reason, warning = "", ""
-        if alias == CHAMPION and current is not None:
-            warning = replacement_warning(version, gallery.get(version.family, current))
-        if check_gates:
+        if alias == CHAMPION and current_version is not None:
+            warning = replacement_warning(version, gallery.get(version.family, current_version))
+        if should_check_gates:
             with platform.catalog() as catalog:
                 if has_active_run(catalog, version):
-                    what = f"the training run for {version.name} has not finished"
+                    message = f"the training run for {version.name} has not finished"
                     hint = "Wait for the run to finish, or add --force and --reason."
-                    raise Conflict(f"{what}, so its gates are still pending", hint)
+                    raise Conflict(f"{message}, so its gates are still pending", hint)
                 block_reason = gate_block_reason(catalog, gallery, version)
-    move: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
-    if current == version.version:
-        return {**move, "nothingToDo": True}
+    promotion: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
+    if current_version == version.version:
+        return {**promotion, "nothingToDo": True}
     if block_reason:
         raise Conflict(
             f"{version.name} was held by its gates: {block_reason}",
             "To promote it anyway, add --force and --reason.",
         )
-    arguments = {**move, "expect": current, "actor": whoami(), "reason": reason}
-    with control(platform, who) as commands:
-        alias_move: ModelPromotion = commands.ask("move_alias", arguments)
+    arguments = {**promotion, "expect": current_version, "actor": whoami(), "reason": reason}
+    with control(platform, who) as control_service:
+        alias_move: ModelPromotion = control_service.ask("move_alias", arguments)
     return {**alias_move, "remarks": [warning]} if warning else alias_move
 
 
@@ -238,14 +248,14 @@ def label(
     """Updates a version's labels and returns the full set. A value of None removes the label."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
-    with control(platform, who) as commands:
+    with control(platform, who) as control_service:
         arguments = {
             "family": version.family,
             "version": version.version,
             "labels": dict(labels),
             "actor": whoami(),
         }
-        data = commands.ask("label_version", arguments)
+        data = control_service.ask("label_version", arguments)
     return {"version": version.name, "labels": data["labels"]}
 
 
@@ -315,11 +325,13 @@ def search(
             hint = "Pass the last version of the previous page, as FAMILY:VERSION."
             raise BadInput(f"{after!r} is not a valid page cursor", hint)
         cursor = family, number
-    parts = map(parse_condition, conditions)
+    parsed_conditions = map(parse_condition, conditions)
     query = registry.Search(
         tuple(
-            registry.Condition(n, operator, parse_time(v) if n in _TIME_FIELDS else v)
-            for n, operator, v in parts
+            registry.Condition(
+                field_name, operator, parse_time(operand) if field_name in _TIME_FIELDS else operand
+            )
+            for field_name, operator, operand in parsed_conditions
         ),
         sort_key,
         descending=sort_key in HIGHER_IS_BETTER | _NEWEST_FIRST,
@@ -329,8 +341,12 @@ def search(
     with platform.gallery() as gallery:
         versions = gallery.search(query)
         return [
-            {**row, "metrics": main_metrics(v), "parameters": dict(v.lineage.parameters)}
-            for row, v in zip(rows(gallery, versions), versions, strict=True)
+            {
+                **row,
+                "metrics": main_metrics(operand),
+                "parameters": dict(operand.lineage.parameters),
+            }
+            for row, operand in zip(rows(gallery, versions), versions, strict=True)
         ]
 
 

@@ -75,19 +75,21 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
 
 
 def find_quota_violation(
-    quotas: DataQuotas, project: str, usage: DataUsage, incoming: IncomingData, now: int
+    quotas: DataQuotas, project: str, usage: DataUsage, incoming_data: IncomingData, now: int
 ) -> QuotaViolation | None:
     """Returns the violation that would take longest to clear, or None if the data fits."""
     violations = [
         violation
         for address, quota in quotas.items()
         for violation in (
-            _check_row_limit(quota.rows_per_day, address, project, usage, incoming.rows, now),
-            _check_storage_limit(quota.stored_gb, address, project, usage, incoming.bytes),
+            _check_row_limit(quota.rows_per_day, address, project, usage, incoming_data.rows, now),
+            _check_storage_limit(quota.stored_gb, address, project, usage, incoming_data.bytes),
         )
         if violation is not None
     ]
-    return max(violations, key=lambda each: (not each.wait_s, each.wait_s), default=None)
+    return max(
+        violations, key=lambda candidate: (not candidate.wait_s, candidate.wait_s), default=None
+    )
 
 
 def _check_row_limit(
@@ -114,11 +116,11 @@ def _check_row_limit(
     )
 
 
-def _retry_after_seconds(usage: DataUsage, rows: int, now: int) -> int:
-    """Returns the seconds until the 24-hour row count drops to ``rows``, to within a minute."""
-    starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
-    index = bisect_left(starts, True, key=lambda start: usage.rows_since(start) <= rows)
-    start = starts[min(index, len(starts) - 1)]
+def _retry_after_seconds(usage: DataUsage, max_rows: int, now: int) -> int:
+    """Returns the seconds until the 24-hour row count drops to ``max_rows``, to within a minute."""
+    window_starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
+    index = bisect_left(window_starts, True, key=lambda start: usage.rows_since(start) <= max_rows)
+    start = window_starts[min(index, len(window_starts) - 1)]
     return max(-((now - DAY - start) // SECOND), 1)
 
 

@@ -44,11 +44,11 @@ class _LimitViolation:
     address: str
 
 
-def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
+def check_limits(old_resources: Iterable[Resource], new_resources: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change increases a resource count beyond its limit."""
-    previous = _count_resources(list(before))
-    for violation in _find_violations(after):
-        if violation.count > previous[violation.project, violation.what]:
+    old_counts = _count_resources(list(old_resources))
+    for violation in _find_violations(new_resources):
+        if violation.count > old_counts[violation.project, violation.what]:
             raise QuotaTooSmall(
                 f"project {violation.project} is limited to {violation.limit:,} {violation.what} "
                 f"({violation.address}), but would have {violation.count:,}",
@@ -56,13 +56,13 @@ def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
             )
 
 
-def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
+def check_tiers(old_resources: Iterable[Resource], new_resources: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change gives a project a higher tier than its quota allows."""
-    previous = _project_tiers(before)
-    quotas = [resource for resource in after if resource.kind == "Quota"]
-    for name, tier in _project_tiers(after).items():
+    old_tiers = _project_tiers(old_resources)
+    quotas = [resource for resource in new_resources if resource.kind == "Quota"]
+    for name, tier in _project_tiers(new_resources).items():
         for address, quota in quotas_of(quotas, name).items():
-            if quota.tier is not None and tier < min(quota.tier, previous.get(name, 4)):
+            if quota.tier is not None and tier < min(quota.tier, old_tiers.get(name, 4)):
                 raise QuotaTooSmall(
                     f"project {name} is limited to tier {quota.tier} ({address}), "
                     f"but requests tier {tier}",
@@ -90,9 +90,9 @@ def _project_tiers(resources: Iterable[Resource]) -> dict[str, int]:
 
 def _default_monitors(resources: Sequence[Resource]) -> set[str]:
     """Returns the addresses of the automatically created monitors, one per deployed version."""
-    deployments = (each.spec for each in resources if each.kind == "Deployment")
+    deployment_specs = (resource.spec for resource in resources if resource.kind == "Deployment")
     version_counts = Counter(
-        family for family, _ in {(d["family"], d.get("version")) for d in deployments}
+        family for family, _ in {(d["family"], d.get("version")) for d in deployment_specs}
     )
     addresses = set()
     for monitor in filter(is_default_monitor, resources):
@@ -105,9 +105,9 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
 def _count_resources(resources: Sequence[Resource]) -> _ResourceCounts:
     """Counts resources by project and quota field, including stream partitions."""
     counts: _ResourceCounts = Counter()
-    exempt = _default_monitors(resources)
+    exempt_addresses = _default_monitors(resources)
     for resource in resources:
-        if resource.address in exempt:
+        if resource.address in exempt_addresses:
             continue
         if field := _QUOTA_FIELDS.get(resource.kind):
             counts[resource.project, field] += 1
@@ -119,15 +119,15 @@ def _count_resources(resources: Sequence[Resource]) -> _ResourceCounts:
 def _find_violations(resources: Sequence[Resource]) -> Iterator[_LimitViolation]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
     counts = _count_resources(resources)
-    limits = {project: quotas_of(quotas, project) for project, _ in counts}
+    quotas_by_project = {project: quotas_of(quotas, project) for project, _ in counts}
     for (project, field), count in counts.items():
-        values = {name: getattr(quota, field) for name, quota in limits[project].items()}
-        explicit = {name: limit for name, limit in values.items() if limit is not None}
-        defaults = (
+        values = {name: getattr(quota, field) for name, quota in quotas_by_project[project].items()}
+        explicit_limits = {name: limit for name, limit in values.items() if limit is not None}
+        default_limits = (
             {"the default limit": DEFAULT_RESOURCE_LIMITS[field]}
             if field in DEFAULT_RESOURCE_LIMITS
             else {}
         )
-        for address, limit in (explicit or defaults).items():
+        for address, limit in (explicit_limits or default_limits).items():
             if count > limit:
                 yield _LimitViolation(project, field, count, limit, address)

@@ -43,9 +43,11 @@ def training_usage(
     runs: Iterable[StoredResource], open_runs: Collection[str], now: int
 ) -> TrainingUsage:
     """Sums the usage of a project's runs. ``open_runs`` are the unfinished runs."""
-    recent = [run.status.detail for run in runs if run.created_at >= now - WINDOW]
-    cpu, gpu = (sum(each.get(name) or 0.0 for each in recent) for name in (_CPU, _GPU))
-    return TrainingUsage(len(open_runs), cpu * SECOND / HOUR, gpu * SECOND / HOUR)
+    recent_details = [run.status.detail for run in runs if run.created_at >= now - WINDOW]
+    cpu_seconds, gpu_seconds = (
+        sum(detail.get(name) or 0.0 for detail in recent_details) for name in (_CPU, _GPU)
+    )
+    return TrainingUsage(len(open_runs), cpu_seconds * SECOND / HOUR, gpu_seconds * SECOND / HOUR)
 
 
 def exhausted_quota_reason(
@@ -56,14 +58,14 @@ def exhausted_quota_reason(
         if quota.trainings is not None and usage.trainings >= quota.trainings:
             run_usage = f"{usage.trainings} of {quota.trainings} training runs are active"
             return f"{run_usage} in project {project} ({address})"
-        hours = (
+        hour_limits = (
             (usage.cpu_hours, quota.cpu_hours, "CPU"),
             (usage.gpu_hours, quota.gpu_hours, "GPU"),
         )
-        for total, limit, kind in hours:
-            if limit is not None and total >= limit:
-                total_text = f"{total:,.1f}" if total >= 1 else f"{total:.3g}"
-                hour_usage = f"{total_text} of {limit:,g} {kind} hours in 30 days"
+        for used_hours, limit, kind in hour_limits:
+            if limit is not None and used_hours >= limit:
+                formatted_hours = f"{used_hours:,.1f}" if used_hours >= 1 else f"{used_hours:.3g}"
+                hour_usage = f"{formatted_hours} of {limit:,g} {kind} hours in 30 days"
                 return f"project {project} has used {hour_usage} ({address})"
     return ""
 

@@ -73,15 +73,20 @@ class _ProjectDataSources:
 
     @classmethod
     def read(cls, catalog: Catalog, project: str) -> _ProjectDataSources:
-        revision, current = catalog.revision(), _sources_with_projects(catalog.resources("Source"))
-        sources = [*_sources_with_projects(catalog.replaced("Source")), *current]
+        revision, current_sources = (
+            catalog.revision(),
+            _sources_with_projects(catalog.resources("Source")),
+        )
+        sources = [*_sources_with_projects(catalog.replaced("Source")), *current_sources]
         return cls(
             revision,
             frozenset(source.table for source in _owned_sources(sources, "table", project)),
             frozenset(source.table for _, source in sources),
             _prediction_logs(catalog),
             _owned_sources(sources, "stream", project),
-            frozenset(source.stream for source in _owned_sources(current, "stream", project)),
+            frozenset(
+                source.stream for source in _owned_sources(current_sources, "stream", project)
+            ),
         )
 
 
@@ -128,12 +133,12 @@ class UsageMeter:
         (lake, footprints), definitions = self._lake, self._load_definitions(project)
         ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
-            table, log = name.removesuffix(DEAD_LETTERS), family_table(name)
+            table, log_table = name.removesuffix(DEAD_LETTERS), family_table(name)
             if name in definitions.tables or table in definitions.tables:
                 ingested_tables[name] = footprints.get(name, version)
-            elif definitions.logs.get(log) == project:
+            elif definitions.logs.get(log_table) == project:
                 prediction_logs.append(footprints.get(name, version))
-            elif table in definitions.all_tables or log in definitions.logs:
+            elif table in definitions.all_tables or log_table in definitions.logs:
                 continue
             elif (footprint := footprints.get(name, version)).marks.get(TABLE_PROJECT) == project:
                 ingested_tables[name] = footprint
@@ -158,12 +163,15 @@ class UsageMeter:
 
         Other sources are skipped, because opening a missing log would create it.
         """
-        on_server, logs = self._platform.settings.stream.log != "embedded", self._platform.home.log
+        uses_external_log, log_dir = (
+            self._platform.settings.stream.log != "embedded",
+            self._platform.home.log,
+        )
         return [
             source
             for source in definitions.streams
-            if (on_server and source.stream in definitions.running)
-            or (logs / str(source.stream)).exists()
+            if (uses_external_log and source.stream in definitions.running)
+            or (log_dir / str(source.stream)).exists()
         ]
 
     def _partitions(self, source: Source) -> list[_Partition]:
@@ -177,7 +185,7 @@ class UsageMeter:
 def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
     """Returns the daily row count and storage usage for each project under a data quota."""
     with platform.catalog() as catalog:
-        projects = {each.project for each in catalog.resources("Source", "ModelFamily")}
+        projects = {resource.project for resource in catalog.resources("Source", "ModelFamily")}
     with closing(UsageMeter(platform)) as meter:
         usages = {name: meter.measure(name) for name in projects if data_quotas_of([quota], name)}
         return {
@@ -192,21 +200,27 @@ def quota_pinned_snapshots(platform: Platform) -> frozenset[int]:
         return frozenset()
     with platform.catalog() as catalog:
         quotas = catalog.resources("Quota")
-        projects = {each.project for each in catalog.resources("Source", "ModelFamily", "Project")}
-    lake, start, ids = platform.lake(), platform.clock.now() - DAY, set[int | None]()
+        projects = {
+            resource.project for resource in catalog.resources("Source", "ModelFamily", "Project")
+        }
+    lake, start, snapshot_ids = platform.lake(), platform.clock.now() - DAY, set[int | None]()
     with closing(UsageMeter(platform)) as meter:
         for project in projects:
             limits = (quota.rows_per_day for quota in data_quotas_of(quotas, project).values())
             for table in meter.tables(project)[0] if any(limits) else ():
-                for before, load, _ in iter_batch_loads(lake.history(table)):
-                    ids.update((before, load.id) if load.at >= start else ())
-    return frozenset(id for id in ids if id is not None)
+                for previous_snapshot, load, _ in iter_batch_loads(lake.history(table)):
+                    snapshot_ids.update((previous_snapshot, load.id) if load.at >= start else ())
+    return frozenset(snapshot_id for snapshot_id in snapshot_ids if snapshot_id is not None)
 
 
 def _sources_with_projects(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
     """Returns a (project, definition) pair for each source."""
     definitions = ((resource.project, resource.definition) for resource in resources)
-    return [(project, each) for project, each in definitions if isinstance(each, Source)]
+    return [
+        (project, definition)
+        for project, definition in definitions
+        if isinstance(definition, Source)
+    ]
 
 
 def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
@@ -214,10 +228,12 @@ def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: s
 
     Deleted sources are included, because their data remains in storage.
     """
-    latest = {
-        getattr(each, field): (owner, each) for owner, each in sources if getattr(each, field)
+    latest_owners = {
+        getattr(definition, field): (owner, definition)
+        for owner, definition in sources
+        if getattr(definition, field)
     }
-    return [source for owner, source in latest.values() if owner == project]
+    return [source for owner, source in latest_owners.values() if owner == project]
 
 
 def _prediction_logs(catalog: Catalog) -> dict[str, str]:
@@ -237,5 +253,10 @@ def _log_bytes(
     from tondo.features.stream.landing import landed_offsets  # loads all file readers
 
     names = (source.table, f"{source.table}{DEAD_LETTERS}")
-    landed = landed_offsets([tables[name].marks for name in names if name in tables], source)
-    return sum(each.bytes_after(landed[each.number], start) for each in partitions)
+    committed_offsets = landed_offsets(
+        [tables[name].marks for name in names if name in tables], source
+    )
+    return sum(
+        partition.bytes_after(committed_offsets[partition.number], start)
+        for partition in partitions
+    )

@@ -45,11 +45,11 @@ class EventQuotas:
 
     def of(self, catalog: Catalog, project: str) -> DataQuotas:
         """Returns a project's data quotas. The result is cached until the catalog changes."""
-        revision, cached = catalog.revision(), self._quotas.get(project)
-        if cached is None or cached[0] != revision:
+        revision, cache_entry = catalog.revision(), self._quotas.get(project)
+        if cache_entry is None or cache_entry[0] != revision:
             quotas = data_quotas_of(catalog.resources("Quota"), project)
-            cached = self._quotas[project] = (revision, quotas)
-        return cached[1]
+            cache_entry = self._quotas[project] = (revision, quotas)
+        return cache_entry[1]
 
     @contextmanager
     def admit_batch(self, project: str, quotas: DataQuotas, batch: IncomingData) -> Iterator[None]:
@@ -119,11 +119,17 @@ class _QuotaTracker:
     def _find_violation(
         self, quotas: DataQuotas, batch: IncomingData, max_age: int
     ) -> QuotaViolation | None:
-        measurement, pending, now = self._measure(max_age), self._unmeasured, self._clock.now()
+        measurement, unmeasured_data, now = (
+            self._measure(max_age),
+            self._unmeasured,
+            self._clock.now(),
+        )
         usage = replace(
             measurement,
-            rows_since=lambda start: measurement.rows_since(start) + pending.rows * (start <= now),
-            log_bytes=measurement.log_bytes + pending.bytes,
+            rows_since=lambda start: (
+                measurement.rows_since(start) + unmeasured_data.rows * (start <= now)
+            ),
+            log_bytes=measurement.log_bytes + unmeasured_data.bytes,
         )
         # Only check the row count: request size is a poor estimate of compressed size.
         return find_quota_violation(quotas, self._project, usage, IncomingData(batch.rows), now)

@@ -32,14 +32,16 @@ class FootprintCache:
     def _load(self, table: str) -> Footprint:
         with suppress(OSError, ValueError, TypeError, KeyError):
             data = orjson.loads((self._folder / f"{table}.json").read_bytes())
-            lists = {name: tuple(data[name]) for name in ("load_times", "load_totals", "cursor")}
-            last = data["last"] and Snapshot(**{**data["last"], "tags": ()})
-            return Footprint(**{**data, **lists, "last": last})
+            tuple_fields = {
+                name: tuple(data[name]) for name in ("load_times", "load_totals", "cursor")
+            }
+            last_snapshot = data["last"] and Snapshot(**{**data["last"], "tags": ()})
+            return Footprint(**{**data, **tuple_fields, "last": last_snapshot})
         return Footprint()
 
     def _save(self, table: str, footprint: Footprint) -> None:
         path = self._folder / f"{table}.json"
         with suppress(OSError):
             self._folder.mkdir(parents=True, exist_ok=True)
-            with atomic_write(path, unique_temporary(path)) as temporary:
-                temporary.write_bytes(orjson.dumps(footprint))
+            with atomic_write(path, unique_temporary(path)) as temp_path:
+                temp_path.write_bytes(orjson.dumps(footprint))

@@ -45,8 +45,8 @@ class StorageQuota:
     def of_resource(cls, platform: Platform, kind: str, name: str) -> StorageQuota:
         """Returns the quotas of the project that owns a resource."""
         with platform.catalog() as catalog:
-            stored = catalog.find(kind, name)
-        return cls.of(platform, "" if stored is None else stored.resource.project)
+            stored_resource = catalog.find(kind, name)
+        return cls.of(platform, "" if stored_resource is None else stored_resource.resource.project)
 
     def check(self, addition: IncomingData) -> None:
         """Raises Conflict if the incoming data would exceed a quota."""
@@ -60,8 +60,8 @@ class StorageQuota:
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
         """Raises Conflict if storing the tables would exceed a quota."""
-        if self.quotas and (incoming := _measure_tables(tables)).rows:
-            self.check(incoming)
+        if self.quotas and (incoming_data := _measure_tables(tables)).rows:
+            self.check(incoming_data)
 
     def check_files(self, files: Sequence[TypedRows]) -> None:
         """Raises Conflict if loading the files would exceed a quota."""
@@ -72,8 +72,8 @@ class StorageQuota:
         source: Source,
         files: Sequence[Path],
         span: TimeRange | None,
-        again: bool,
-        **reading: Any,
+        reingest: bool,
+        **read_options: Any,
     ) -> None:
         """Raises Conflict if the files' new rows and dead letters would exceed a quota.
 
@@ -82,20 +82,24 @@ class StorageQuota:
         """
         if not self.quotas:
             return
-        lake, loads_all = self.platform.lake(), again or span is not None
-        intake = plan_ingest(lake, source, files, again=loads_all, **reading)
+        lake, loads_all_rows = self.platform.lake(), reingest or span is not None
+        ingest_plan = plan_ingest(lake, source, files, again=loads_all_rows, **read_options)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         max_event_time = self.platform.clock.now() + tolerance
-        validator = RowValidator(intake.source, max_event_time, tolerance, intake.is_first)
-        with known_rows(lake, intake.source, again) as stored_rows:
-            tables = (table for file in intake.todo for table in file.tables())
-            accepted = _measure_tables(
+        validator = RowValidator(
+            ingest_plan.source, max_event_time, tolerance, ingest_plan.is_first
+        )
+        with known_rows(lake, ingest_plan.source, reingest) as stored_rows:
+            tables = (table for file in ingest_plan.todo for table in file.tables())
+            accepted_data = _measure_tables(
                 validator.accept(table, "", None if span else stored_rows) for table in tables
             )
-        rejected = _measure_tables(validator.dead)
-        if accepted.rows or rejected.rows:
-            rows = accepted.rows + rejected.rows - validator.counts["unexpected"]  # counted twice
-            self.check(IncomingData(rows, accepted.bytes + rejected.bytes))
+        rejected_data = _measure_tables(validator.dead)
+        if accepted_data.rows or rejected_data.rows:
+            rows = (
+                accepted_data.rows + rejected_data.rows - validator.counts["unexpected"]
+            )  # counted twice
+            self.check(IncomingData(rows, accepted_data.bytes + rejected_data.bytes))
 
 
 def _measure_tables(tables: Iterable[pa.Table]) -> IncomingData:

@@ -101,8 +101,8 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
     Ctrl-C stops this command without canceling the run.
     """
     name = current_client().run(run)["run"]
-    with progress(name, in_logs=True) as advance:
-        row = current_client().follow_run(name, advance)
+    with progress(name, in_logs=True) as on_progress:
+        row = current_client().follow_run(name, on_progress)
     show_one(row, output, lambda: _format_status(row))
 
 
@@ -111,10 +111,10 @@ def cancel(run: Run, output: OutputOption = Output.table) -> None:
     """Cancel a training run without registering a version."""
     from tondo.app.catalog.run_status import ACTIVE_PHASES
 
-    current = current_client().run(run)
-    name = current["run"]
-    if current["phase"] not in ACTIVE_PHASES:
-        say(f"nothing to do: {name} has already finished ({current['phase'].lower()})")
+    run_details = current_client().run(run)
+    name = run_details["run"]
+    if run_details["phase"] not in ACTIVE_PHASES:
+        say(f"nothing to do: {name} has already finished ({run_details['phase'].lower()})")
         return
     with progress(f"cancel {name}"):
         row = current_client().cancel_run(name)

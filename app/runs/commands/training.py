@@ -115,9 +115,9 @@ def run_training(
         if not is_local and (reason := current_client()._why_here(model, request, project)):
             is_local = True
             note(f"training in this process because {reason} (use --job to train on the cluster)")
-    with progress(f"{verb} {model}", in_logs=True) as advance:
+    with progress(f"{verb} {model}", in_logs=True) as on_progress:
         run = current_client()._run_to_completion(
-            model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_detach
+            model, request, project, on_progress, is_local=is_local, on_interrupt=_cancel_or_detach
         )
     for view in run.get("toMaterialize", ()):
         note(f"{view} is not in the online store yet. Run: tondo features materialize {view}")
@@ -159,5 +159,5 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
 
 def format_omitted_features(features: Sequence[str]) -> str:
     """Formats the features that a model omits, with the reason."""
-    kinds = "timestamps, maps, and high-cardinality or all-null strings"
-    return f"{', '.join(features)} ({kinds})"
+    omitted_types = "timestamps, maps, and high-cardinality or all-null strings"
+    return f"{', '.join(features)} ({omitted_types})"

@@ -25,8 +25,8 @@ def main(folder: Path) -> int:
     request = load_run_request(folder)
     title = f"{'tune' if request.search else 'train'} {request.family}"
     try:
-        with progress(title, in_logs=True) as advance:
-            result = run_in_process(replace(open_platform(), project=STORED), request, advance)
+        with progress(title, in_logs=True) as on_progress:
+            result = run_in_process(replace(open_platform(), project=STORED), request, on_progress)
     except TondoError as error:
         note(f"Error: {error.what}\nHint: {error.hint}")
         return 1

@@ -130,18 +130,26 @@ def format_tuning_result(search: TuningSummary) -> str:
 def _summary_lines(search: TuningSummary) -> list[str]:
     trials = search["trials"]
     states = [trial["state"] for trial in trials]
-    parts = [f"{states.count(state)} {state}" for state in dict.fromkeys(states)]
-    failed = {trial["reason"]: trial["trial"] for trial in trials if trial["state"] == "failed"}
+    counts = [f"{states.count(state)} {state}" for state in dict.fromkeys(states)]
+    trial_by_failure = {
+        trial["reason"]: trial["trial"] for trial in trials if trial["state"] == "failed"
+    }
     lines = [
-        f"{format_count(len(trials), 'trial')} in {search['seconds']:.0f} s: {', '.join(parts)}"
+        f"{format_count(len(trials), 'trial')} in {search['seconds']:.0f} s: {', '.join(counts)}"
     ]
-    return lines + [f"trial {number} failed: {reason}" for reason, number in failed.items()]
+    return lines + [
+        f"trial {number} failed: {reason}" for reason, number in trial_by_failure.items()
+    ]
 
 
 def _format_best_trial(search: TuningSummary) -> str:
-    best = f"best trial: {search['best']}"
+    best_line = f"best trial: {search['best']}"
     tied_trials = [str(number) for number in search["alike"]]
-    return f"{best}; statistically tied with: {', '.join(tied_trials)}" if tied_trials else best
+    return (
+        f"{best_line}; statistically tied with: {', '.join(tied_trials)}"
+        if tied_trials
+        else best_line
+    )
 
 
 def _format_value(value: Any) -> str:

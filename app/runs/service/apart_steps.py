@@ -125,18 +125,18 @@ def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
     """Runs the requested step in this process."""
     values = StepCache(folder / "values", sys.maxsize)
 
-    def read(name: str) -> Any:
+    def load_value(name: str) -> Any:
         entry = values.get(name, folder.parent / "package")
         return entry.value if entry else None
 
-    model = replace(load_model(Path(request["file"])), **read("settings"))
+    model = replace(load_model(Path(request["file"])), **load_value("settings"))
     platform = open_platform(home=Path(request["home"]))
     trainer = LazyTrainer(lambda: create_trainer(platform, model, platform.cluster()))
-    frame, clock = read("frame"), platform.clock
+    frame, clock = load_value("frame"), platform.clock
     context = RunContext(model, frame, request["run"], folder.parent, trainer, clock, silent)
-    function = getattr(model, request["step"]) or getattr(steps, request["step"])
-    inputs = [read(f"input-{number}") for number in range(request["inputs"])]
-    values.put("output", function(context, *inputs))
+    step_function = getattr(model, request["step"]) or getattr(steps, request["step"])
+    inputs = [load_value(f"input-{number}") for number in range(request["inputs"])]
+    values.put("output", step_function(context, *inputs))
 
 
 def _main(folder: Path) -> int:
@@ -146,8 +146,8 @@ def _main(folder: Path) -> int:
             _run_step(folder, request)
     except Exception as error:
         traceback.print_exc()
-        what, hint = f"{type(error).__name__}: {error}", f"See the log: {folder / 'log'}"
-        failure = ChildFailure.of(error, default_what=what, default_hint=hint)
+        message, hint = f"{type(error).__name__}: {error}", f"See the log: {folder / 'log'}"
+        failure = ChildFailure.of(error, default_what=message, default_hint=hint)
         (folder / _ERROR_FILE).write_bytes(failure.encode())
         return 1
     finally:

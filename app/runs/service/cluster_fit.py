@@ -30,11 +30,11 @@ class NodeCapacity:
 
     def text(self) -> str:
         """Describes the node's resources."""
-        types = [name.removeprefix(_GPU_TYPE) for name in self.resources if _GPU_TYPE in name]
+        gpu_types = [name.removeprefix(_GPU_TYPE) for name in self.resources if _GPU_TYPE in name]
         capacity = Resources(
             cpus=int(self.resources.get("CPU", 0)),
             gpus=self.resources.get("GPU", 0),
-            gpu_type=types[0] if types and self.resources.get("GPU") else "",
+            gpu_type=gpu_types[0] if gpu_types and self.resources.get("GPU") else "",
             memory=int(self.resources.get("memory", 0)),
             spot=True if self.labels.get(SPOT) == "true" else None,
         )

@@ -73,24 +73,24 @@ _process_meter = _ProcessMeter()
 @contextmanager
 def track_usage(file: Path) -> Iterator[Usage]:
     """Measures a block's compute time, adding it to ``file`` periodically and on exit."""
-    usage, stop = Usage(load_usage(file) or ComputeTime()), threading.Event()
+    usage, stop_event = Usage(load_usage(file) or ComputeTime()), threading.Event()
 
     def save() -> None:
         with suppress(OSError):  # the training itself reports a full disk
             write_json_atomically(file, usage.total())
 
     def save_periodically() -> None:
-        while not stop.wait(_SAVE_INTERVAL_S):
+        while not stop_event.wait(_SAVE_INTERVAL_S):
             save()
 
-    saver = threading.Thread(target=save_periodically, name="tondo:usage", daemon=True)
+    save_thread = threading.Thread(target=save_periodically, name="tondo:usage", daemon=True)
     with _process_meter.charge_to(usage):
-        saver.start()
+        save_thread.start()
         try:
             yield usage
         finally:
-            stop.set()
-            saver.join()
+            stop_event.set()
+            save_thread.join()
             save()
 
 
@@ -107,8 +107,8 @@ def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
 def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
     """Yields (family, compute time) for training done outside a run since a UTC µs timestamp."""
     for started_at, family, file in _unrecorded_files(home):
-        if started_at >= since and (time := load_usage(file)) is not None:
-            yield family, time
+        if started_at >= since and (compute_time := load_usage(file)) is not None:
+            yield family, compute_time
 
 
 def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:

@@ -28,29 +28,29 @@ def model_constant_remarks(
     Checks the model's features, columns, labels and filter. ``folder`` contains the training set.
     """
     training_set = load_training_set(folder)
-    check = ConstantCheck(lake, training_set.snapshots)
-    outputs = check.add_plan(plan, training_set.path)
+    checker = ConstantCheck(lake, training_set.snapshots)
+    outputs = checker.add_plan(plan, training_set.path)
     for name, expr in (model.columns or {}).items():
-        check.add(f"The column {name}", expr, outputs)
+        checker.add(f"The column {name}", expr, outputs)
     with suppress(TondoError):  # an external table may have changed since it was read
-        _add_spine(check, model, lake)
-    return check.remarks()
+        _add_spine(checker, model, lake)
+    return checker.remarks()
 
 
-def _add_spine(check: ConstantCheck, model: CanvasModel, lake: Lake) -> None:
+def _add_spine(checker: ConstantCheck, model: CanvasModel, lake: Lake) -> None:
     labels = {f"The label {name}".rstrip(): expr for name, expr in model.spine.labels().items()}
-    parts = {**labels, "The spine's where=": model.spine.where}
-    calls = {name: expr for name, expr in parts.items() if isinstance(expr, Call)}
+    expressions = {**labels, "The spine's where=": model.spine.where}
+    calls = {name: expr for name, expr in expressions.items() if isinstance(expr, Call)}
     names = sorted({name for call in calls.values() for name in call.names()})
     if not names:
         return
     table = spine_table(model, lake)
 
-    def read(columns: list[str]) -> Iterable[pa.Table]:
+    def read_columns(columns: list[str]) -> Iterable[pa.Table]:
         return table.pieces(table.latest(), columns)
 
-    schema = next(iter(read(names)), pa.table({})).schema
+    schema = next(iter(read_columns(names)), pa.table({})).schema
     dtypes = {column.name: from_arrow(column.type) for column in schema}
-    scope = NameScope(ColumnReader(model.spine.place, dtypes, read))
+    scope = NameScope(ColumnReader(model.spine.place, dtypes, read_columns))
     for name, call in calls.items():
-        check.add(name, call, scope)
+        checker.add(name, call, scope)

@@ -11,20 +11,23 @@ _SECONDS_PER_HOUR = 3600
 _PREDICTIONS_PER_ESTIMATE = 1_000
 
 
-def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
+def cost_of(compute_time: ComputeTime, prices: TrainingSettings) -> float | None:
     """Returns the cost of compute time, or None if a required price is not set."""
-    parts = (time.cpu, prices.cpu_hour_price), (time.gpu, prices.gpu_hour_price)
-    if any(seconds and not price for seconds, price in parts):
+    line_items = (
+        (compute_time.cpu, prices.cpu_hour_price),
+        (compute_time.gpu, prices.gpu_hour_price),
+    )
+    if any(seconds and not price for seconds, price in line_items):
         return None
-    return _round(sum(seconds * price for seconds, price in parts) / _SECONDS_PER_HOUR)
+    return _round(sum(seconds * price for seconds, price in line_items) / _SECONDS_PER_HOUR)
 
 
-def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
+def run_costs(compute_time: ComputeTime, prices: TrainingSettings) -> RunCosts:
     """Returns the compute time and cost to record with a run."""
     return {
-        "cpuSeconds": round(time.cpu, 2),
-        "gpuSeconds": round(time.gpu, 2),
-        "cost": cost_of(time, prices),
+        "cpuSeconds": round(compute_time.cpu, 2),
+        "gpuSeconds": round(compute_time.gpu, 2),
+        "cost": cost_of(compute_time, prices),
     }
 
 

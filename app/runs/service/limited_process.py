@@ -19,17 +19,17 @@ _POLL_INTERVAL_S = 0.2
 
 
 def run_with_limits(
-    command: Sequence[str], log: Path, time_limit: int = 0, memory: int = 0
+    command: Sequence[str], log_path: Path, time_limit: int = 0, memory_limit: int = 0
 ) -> tuple[int, str]:
     """Runs a command; returns its exit status and the exceeded limit, or "" if none.
 
-    ``time_limit`` is in µs. ``memory`` is in bytes and includes child processes. 0 means no limit.
-    The subprocess is killed if the caller is interrupted.
+    ``time_limit`` is in µs. ``memory_limit`` is in bytes and includes child processes. 0 means no
+    limit. The subprocess is killed if the caller is interrupted.
     """
     start_time = time.monotonic()
-    with log.open("wb") as output:
+    with log_path.open("wb") as log_file:
         process = subprocess.Popen(
-            command, stdout=output, stderr=subprocess.STDOUT, env=with_tondo_on_path(os.environ)
+            command, stdout=log_file, stderr=subprocess.STDOUT, env=with_tondo_on_path(os.environ)
         )
         try:
             while True:
@@ -37,8 +37,8 @@ def run_with_limits(
                     return process.wait(_POLL_INTERVAL_S), ""
                 if time_limit and time.monotonic() - start_time > time_limit / SECOND:
                     return 1, f"exceeded its time limit of {duration(time_limit)}"
-                if memory and tree_resident_bytes(psutil.Process(process.pid)) > memory:
-                    return 1, f"exceeded its memory limit of {memory / 1e9:g} GB"
+                if memory_limit and tree_resident_bytes(psutil.Process(process.pid)) > memory_limit:
+                    return 1, f"exceeded its memory limit of {memory_limit / 1e9:g} GB"
         finally:
             if process.poll() is None:
                 kill_tree(psutil.Process(process.pid))

@@ -28,28 +28,34 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     if project is not None:
         return _find_model_file(platform, family, [project.resolve()])
     with platform.catalog() as catalog:
-        applied = catalog.find("ModelFamily", family)
-    origin = Path(applied.resource.origin) if applied and applied.resource.origin else None
+        stored_family = catalog.find("ModelFamily", family)
+    origin = (
+        Path(stored_family.resource.origin)
+        if stored_family and stored_family.resource.origin
+        else None
+    )
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
     with platform.catalog() as catalog:
-        folders = _search_folders(catalog, applied.resource.project if applied else "")
+        folders = _search_folders(catalog, stored_family.resource.project if stored_family else "")
     try:
         return _find_model_file(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
-        if (uploaded := latest_uploaded_project(platform, family)) is not None:
-            return _find_model_file(platform, family, [uploaded])
+        if (upload_dir := latest_uploaded_project(platform, family)) is not None:
+            return _find_model_file(platform, family, [upload_dir])
         if origin is None or origin.exists():
             raise error from None
-        what = f"the source file for model {family!r} no longer exists: {origin}"
-        raise NotFound(what, "If the project has moved, apply it again: tondo apply PATH") from None
+        message = f"the source file for model {family!r} no longer exists: {origin}"
+        raise NotFound(
+            message, "If the project has moved, apply it again: tondo apply PATH"
+        ) from None
 
 
 def latest_uploaded_project(platform: Platform, family: str) -> Path | None:
     """Returns the family's latest uploaded project; None if the family was applied locally."""
     with platform.catalog() as catalog:
-        applied = catalog.find("ModelFamily", family)
-    if applied is not None and applied.resource.origin:
+        stored_family = catalog.find("ModelFamily", family)
+    if stored_family is not None and stored_family.resource.origin:
         return None
     with platform.gallery() as gallery:
         versions = gallery.list(family)
@@ -86,11 +92,15 @@ def _find_model_file(platform: Platform, family: str, folders: Sequence[Path]) -
 def _search_folders(catalog: Catalog, project: str) -> list[Path]:
     """Returns the folders to search. Other projects are excluded, because searching runs code."""
     cwd = Path.cwd()
-    projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
-    applied = [Path(each.origin) for each in projects if each.origin]
-    examples = sorted(path.parent for path in cwd.glob(f"examples/*/{DEFINITIONS_FILE}"))
+    projects = [
+        resource for resource in catalog.resources("Project") if project in ("", resource.name)
+    ]
+    project_dirs = [Path(resource.origin) for resource in projects if resource.origin]
+    example_dirs = sorted(path.parent for path in cwd.glob(f"examples/*/{DEFINITIONS_FILE}"))
     # In a Ray job, the current folder is the uploaded code, which is the code to run.
-    return [cwd, *examples, *applied] if in_ray_job() else [*applied, cwd, *examples]
+    return (
+        [cwd, *example_dirs, *project_dirs] if in_ray_job() else [*project_dirs, cwd, *example_dirs]
+    )
 
 
 def load_project_model(platform: Platform, file: Path) -> CanvasModel:
@@ -104,7 +114,7 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     spine = model.spine
     if isinstance(spine.table, str):
         spine = replace(spine, table=names.meant(TABLE, spine.table, project))
-    services = (names.meant("FeatureService", each, project) for each in model.baselines)
+    services = (names.meant("FeatureService", baseline, project) for baseline in model.baselines)
     return replace(
         model,
         family=names.own(project, "ModelFamily", model.family),

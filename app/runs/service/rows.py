@@ -149,16 +149,16 @@ class RowSource:
         are read at their latest snapshot.
         """
         lake, spine = self.platform.lake(), self.model.spine
-        time = SERVED_AT if spine.served else spine.time
+        time_column = SERVED_AT if spine.served else spine.time
         join = self._create_join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
         def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
-            pinned = {**read_snapshots(plan, lake), **snapshots}
+            pinned_snapshots = {**read_snapshots(plan, lake), **snapshots}
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 source, target = Path(folder, "spine.parquet"), Path(folder, "joined.parquet")
                 pq.write_table(rows, source)
-                join(plan, source, target, time_column=time, snapshots=pinned)
+                join(plan, source, target, time_column=time_column, snapshots=pinned_snapshots)
                 return pq.read_table(target)
 
         return join_rows

@@ -160,21 +160,23 @@ class Run:
                     result = self._execute()
                 detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
                 is_unchanged = bool(result.get("nothingToDo"))
-                is_new = bool(result["version"]) and not is_unchanged
+                is_new_version = bool(result["version"]) and not is_unchanged
                 message = (
-                    f"version {result['version']}: {result['why']}" if is_new else result["why"]
+                    f"version {result['version']}: {result['why']}"
+                    if is_new_version
+                    else result["why"]
                 )
                 write_result(self.folder, result)  # before the status, which clients poll
                 self._record(UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail)
         except BaseException as error:
-            interrupted = run_folder.as_interruption(self.folder, error)
-            if interrupted is None:
-                what = write_error(self.folder, error).what
-                self._record_end(FAILED, what, usage, **failure_detail(error))
+            interruption = run_folder.as_interruption(self.folder, error)
+            if interruption is None:
+                error_message = write_error(self.folder, error).what
+                self._record_end(FAILED, error_message, usage, **failure_detail(error))
                 raise
             canceled_by = run_folder.claim_outcome(self.folder, whoami())
             self._record_end(CANCELLED, f"cancelled by {canceled_by}", usage)
-            raise interrupted from None
+            raise interruption from None
         return result
 
     def _record_end(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
@@ -184,8 +186,8 @@ class Run:
     def _execute(self) -> TrainingResult:
         if self.request.file is not None:
             return self._import_file(self.request.file)
-        model, caching = self.model, self._open_step_cache()
-        check_parameters(model, caching.cache if caching else None)
+        model, step_cache = self.model, self._open_step_cache()
+        check_parameters(model, step_cache.cache if step_cache else None)
         if model.without and self.recorded_inputs is None:
             check_excluded_columns(model, self._create_row_source.plans()[model.service])
         if self.request.search is not None:
@@ -196,11 +198,11 @@ class Run:
 
     def _import_file(self, path: Path) -> TrainingResult:
         plan = self._create_row_source.plans()[self.model.service]
-        with unpack_model(path) as (file, logged):
-            names, family = logged.columns, self.model
+        with unpack_model(path) as (file, mlflow_settings):
+            names, family = mlflow_settings.columns, self.model
             model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
             model = with_signature_order(model, names, plan)
-            model = with_import_step(model, replace(self.request, file=file), plan, logged)
+            model = with_import_step(model, replace(self.request, file=file), plan, mlflow_settings)
             model = with_unused_column_remark(with_signature_check(model, names), family, plan)
             return self._run_model(model)
 
@@ -228,27 +230,31 @@ class Run:
             )
         digest = run_result.inputs_digest(model, inputs)
         if self.request.if_new and (
-            existing := run_result.version_with_inputs(self.platform, digest)
+            existing_version := run_result.version_with_inputs(self.platform, digest)
         ):
-            return run_result.unchanged_result(model.family, existing, self.request.run_id)
+            return run_result.unchanged_result(model.family, existing_version, self.request.run_id)
         data_remarks = self._data_remarks(inputs)
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
         previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
-        promoted = self._promote_if_requested(result, gallery)
+        is_promoted = self._promote_if_requested(result, gallery)
         # Another version may have become champion while this one was trained.
-        if promoted and previous_champion is not None and previous_champion not in inputs.parents:
+        if (
+            is_promoted
+            and previous_champion is not None
+            and previous_champion not in inputs.parents
+        ):
             warning = replacement_warning(
                 result.version, gallery.get(model.family, previous_champion)
             )
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
-        to_materialize = unmaterialized_views(
+        views_to_materialize = unmaterialized_views(
             self.platform.online(), inputs.plans[self.model.service]
         )
         return run_result.registered_result(
-            result, self.request.run_id, promoted, to_materialize, digest
+            result, self.request.run_id, is_promoted, views_to_materialize, digest
         )
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
@@ -258,14 +264,16 @@ class Run:
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
-        joined, snapshots = load_training_set(folder), frame.record["snapshots"]
+        training_set, snapshots = load_training_set(folder), frame.record["snapshots"]
         seen_rows = None if self.request.is_trial else inputs.champion_learned
         champion_set = seen_rows.training_set if seen_rows else None
         return [
-            *bad_value_remarks(plan, read_bad_values(folder), joined.rows),
-            *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
+            *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),
+            *expired_join_remarks(
+                self.platform, plan, training_set.spine, training_set.time_column, snapshots
+            ),
             *model_constant_remarks(self.model, plan, lake, folder),
-            *stored_remarks((each.view for each in plan.views), lake, snapshots),
+            *stored_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
             *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
         ]
@@ -275,15 +283,15 @@ class Run:
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:
             return missing_spine_history(self.model.spine.place, columns, self.platform.lake())
-        external = open_external(table)
+        external_table = open_external(table)
         values = [name for name in columns if name in table.columns and name != table.event_time]
-        return column_period_remarks(external, external.latest(), values)
+        return column_period_remarks(external_table, external_table.latest(), values)
 
     @property
     def _create_row_source(self) -> RowSource:
-        report, sample = self._report, self.request.sample
+        report_progress, sample = self._report, self.request.sample
         return RowSource(
-            self.platform, self.model, self.file, self.folder, self.cluster, report, sample
+            self.platform, self.model, self.file, self.folder, self.cluster, report_progress, sample
         )
 
     def _build_ports(self, gallery: Gallery) -> RunPorts:
@@ -303,7 +311,7 @@ class Run:
         )
 
     def _build_inputs(self, gallery: Gallery) -> RunInputs:
-        rows, champion, seen_rows = self._create_row_source, None, None
+        row_source, champion, seen_rows = self._create_row_source, None, None
         max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
         champion_metrics: dict[str, float | None] = {}
@@ -315,13 +323,13 @@ class Run:
             champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
-            join = rows.champion_join(inputs.frames.values())
+            join = row_source.champion_join(inputs.frames.values())
             inputs = replace(inputs, champion=champion, champion_learned=seen_rows, join=join)
             inputs = replace(inputs, most_lost=max_loss, champion_recorded=champion_metrics)
             return self._with_label(inputs, version)
-        plans = rows.plans()
-        frames = rows.frames(plans, champion, gallery)
-        number = aliases_of(gallery.history(self.model.family)).get(CHAMPION)
+        plans = row_source.plans()
+        frames = row_source.frames(plans, champion, gallery)
+        champion_number = aliases_of(gallery.history(self.model.family)).get(CHAMPION)
         inputs = RunInputs(
             run_id=self.request.run_id,
             frames=frames,
@@ -329,9 +337,9 @@ class Run:
             code=self.code,
             plans=plans,
             champion=champion,
-            parents=() if number is None else (number,),
+            parents=() if champion_number is None else (champion_number,),
             caching=self._open_step_cache(),
-            join=rows.champion_join(frames.values()),
+            join=row_source.champion_join(frames.values()),
             champion_learned=seen_rows,
             most_lost=max_loss,
             champion_recorded=champion_metrics,
@@ -366,11 +374,13 @@ class Run:
         if not self.request.promote or not isinstance(result.decision, Promote):
             return False
         family, number = result.version.family, result.version.version
-        current = aliases_of(gallery.history(family)).get(CHAMPION)
-        if current != number:
+        current_champion = aliases_of(gallery.history(family)).get(CHAMPION)
+        if current_champion != number:
             reason = f"{result.decision.why}; requested by {self.request.by or whoami()}"
             actor = f"run {self.request.run_id}"
-            gallery.move_alias(family, CHAMPION, number, current, actor=actor, reason=reason)
+            gallery.move_alias(
+                family, CHAMPION, number, current_champion, actor=actor, reason=reason
+            )
         return True
 
     def _report(self, progress: Progress) -> None:
@@ -379,7 +389,7 @@ class Run:
         write_progress(self.folder, step, progress.done, progress.total)
 
     def _record(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
-        base = {
+        base_detail = {
             "by": self.request.by or whoami(),
             "parameters": self.model.settings(),
             "code": asdict(self.code),
@@ -387,6 +397,6 @@ class Run:
         }
         if phase != RUNNING:
             detail |= run_costs(usage.total(), self.platform.settings.training)
-        status = run_status(phase, message, self.platform.clock.now(), base | detail)
+        status = run_status(phase, message, self.platform.clock.now(), base_detail | detail)
         spec = self.request.spec(current_job())
         record_run(self.commands, self.request.run_id, spec, status)

@@ -61,8 +61,8 @@ def claim_outcome(folder: Path, cancelled_by: str = "") -> str:
     """
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / _OUTCOME_FILE
-    with atomic_write(path, unique_temporary(path), overwrite=False) as temporary:
-        temporary.write_text(cancelled_by)
+    with atomic_write(path, unique_temporary(path), overwrite=False) as temp_path:
+        temp_path.write_text(cancelled_by)
     return path.read_text()
 
 
@@ -99,26 +99,30 @@ def cancellable(folder: Path) -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    handlers = {signum: signal.getsignal(signum) for signum in (signal.SIGINT, signal.SIGUSR1)}
-    stop = threading.Event()
+    previous_handlers = {
+        signum: signal.getsignal(signum) for signum in (signal.SIGINT, signal.SIGUSR1)
+    }
+    stop_event = threading.Event()
 
-    def interrupt(number: int, frame: Any) -> None:
+    def handle_signal(signal_number: int, frame: Any) -> None:
         # Ray Train installs its own SIGINT handler, which stops its workers.
         sigint_handler = signal.getsignal(signal.SIGINT)
-        if callable(sigint_handler) and sigint_handler is not handlers[signal.SIGINT]:
+        if callable(sigint_handler) and sigint_handler is not previous_handlers[signal.SIGINT]:
             with suppress(SystemExit):
-                sigint_handler(number, frame)
+                sigint_handler(signal_number, frame)
         raise _cancellation_error(folder, cancelled_by(folder))
 
-    signal.signal(signal.SIGUSR1, interrupt)
-    watcher = threading.Thread(target=_watch_for_cancellation, args=(folder, stop), daemon=True)
+    signal.signal(signal.SIGUSR1, handle_signal)
+    watcher = threading.Thread(
+        target=_watch_for_cancellation, args=(folder, stop_event), daemon=True
+    )
     watcher.start()
     try:
         yield
     finally:
-        stop.set()
+        stop_event.set()
         watcher.join()
-        for signum, handler in handlers.items():
+        for signum, handler in previous_handlers.items():
             signal.signal(signum, handler)
 
 
@@ -147,12 +151,12 @@ def is_interrupt(error: BaseException) -> bool:
     return False
 
 
-def _watch_for_cancellation(folder: Path, stop: threading.Event) -> None:
+def _watch_for_cancellation(folder: Path, stop_event: threading.Event) -> None:
     """Polls for cancellation, then signals the main thread, which interrupts blocking calls."""
-    main = threading.main_thread().ident
-    while not stop.wait(_POLL_SECONDS):
-        if main is not None and cancelled_by(folder):
-            signal.pthread_kill(main, signal.SIGUSR1)
+    main_thread_id = threading.main_thread().ident
+    while not stop_event.wait(_POLL_SECONDS):
+        if main_thread_id is not None and cancelled_by(folder):
+            signal.pthread_kill(main_thread_id, signal.SIGUSR1)
             return
 
 

@@ -19,11 +19,15 @@ from tondo.training.stepping import Stepper
 
 
 def registered_result(
-    result: RunResult, run_id: str, promoted: bool, to_materialize: list[str], inputs: str
+    result: RunResult,
+    run_id: str,
+    is_promoted: bool,
+    views_to_materialize: list[str],
+    digest: str,
 ) -> TrainingResult:
-    """Builds the result of a run that registered a version. ``inputs`` is the inputs digest."""
+    """Builds the result of a run that registered a version. ``digest`` is the inputs digest."""
     model, decision = result.version, result.decision
-    held: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
+    hold_details: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
     return {
         "run": run_id,
         "family": model.family,
@@ -41,8 +45,8 @@ def registered_result(
         "notCompared": result.not_compared,
         "promotable": isinstance(decision, Promote),
         "why": decision.why,
-        **held,
-        "promoted": promoted,
+        **hold_details,
+        "promoted": is_promoted,
         "leftOut": model.inputs.get("left_out", []),
         "trainingSeconds": result.fitted.seconds,
         "report": str(result.report),
@@ -51,8 +55,8 @@ def registered_result(
         "noPlot": result.no_plot,
         "cached": [step.name for step in result.steps if step.cached],
         "remarks": list(result.remarks),
-        "toMaterialize": to_materialize,
-        "inputs": inputs,
+        "toMaterialize": views_to_materialize,
+        "inputs": digest,
     }
 
 
@@ -63,7 +67,7 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
     )
     evaluation = stepper.outputs.get("evaluate")
     metrics = {} if evaluation is None else evaluation.value.numbers()
-    fitted = stepper.outputs.get("train")
+    train_output = stepper.outputs.get("train")
     return {
         "run": stepper.context.run_id,
         "family": model.family,
@@ -78,7 +82,7 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
         "why": reason,
         "promoted": False,
         "leftOut": [],
-        "trainingSeconds": 0.0 if fitted is None else fitted.value.seconds,
+        "trainingSeconds": 0.0 if train_output is None else train_output.value.seconds,
         "report": "",
         "page": "",
         "plot": "",
@@ -91,8 +95,10 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
 
 def inputs_digest(model: CanvasModel, inputs: RunInputs) -> str:
     """Returns a digest of a run's parameters, code and joined rows."""
-    rows = sorted(frame_digest(frame) for frame in inputs.frames.values())
-    return hashlib.sha256(canonical([*_code_fingerprint(model, inputs), *rows])).hexdigest()[:16]
+    frame_digests = sorted(frame_digest(frame) for frame in inputs.frames.values())
+    return hashlib.sha256(
+        canonical([*_code_fingerprint(model, inputs), *frame_digests])
+    ).hexdigest()[:16]
 
 
 def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
@@ -100,8 +106,8 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     if inputs.caching is not None:
         try:
             definition = definition_data(model_for_step("evaluate", model, ()))
-            code = (inputs.caching.project.code(model, step).digest for step in STEPS)
-            return [definition, *code]
+            step_digests = (inputs.caching.project.code(model, step).digest for step in STEPS)
+            return [definition, *step_digests]
         except BadInput:  # a value that cannot be compared
             pass
     return [model.family, model.settings(), inputs.code.digest]
@@ -111,7 +117,7 @@ def version_with_inputs(platform: Platform, digest: str) -> int | None:
     """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
         details = [run.status.detail for run in catalog.list_by_phase("Run", SUCCEEDED)]
-    return next((each["version"] for each in details if each.get("inputs") == digest), None)
+    return next((detail["version"] for detail in details if detail.get("inputs") == digest), None)
 
 
 def unchanged_result(family: str, version: int, run_id: str) -> TrainingResult:

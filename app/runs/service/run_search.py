@@ -35,32 +35,36 @@ def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedR
 
     Runs that lack the field do not match. Raises BadInput for an unknown field.
     """
-    selected = list(runs)
+    matching_runs = list(runs)
     for text in conditions:
         name, op, value = parse_condition(text)
         _check_name(runs, name)
-        selected = [run for run in selected if _matches(name, value_of(run, name), op, value)]
-    return selected
+        matching_runs = [
+            run for run in matching_runs if _matches(name, value_of(run, name), op, value)
+        ]
+    return matching_runs
 
 
 def parse_condition(text: str) -> tuple[str, str, str]:
     """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
-    parts = _CONDITION.fullmatch(text)
-    if parts is None:
+    match = _CONDITION.fullmatch(text)
+    if match is None:
         hint = "Use NAME OP VALUE, for example auc>0.7. Operators: = != < <= > >= ~ (contains)."
         raise BadInput(f"{text!r} is not a valid condition", hint)
-    name, op, value = parts.groups()
+    name, op, value = match.groups()
     return name, op, value
 
 
 def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_name(runs, name)
-    with_value = [run for run in runs if value_of(run, name) is not None]
-    keys = _to_comparable(name, *(value_of(run, name) for run in with_value))
-    order = sorted(range(len(with_value)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER)
-    without_value = [run for run in runs if value_of(run, name) is None]
-    return [*(with_value[index] for index in order), *without_value]
+    sortable_runs = [run for run in runs if value_of(run, name) is not None]
+    keys = _to_comparable(name, *(value_of(run, name) for run in sortable_runs))
+    order = sorted(
+        range(len(sortable_runs)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER
+    )
+    unsortable_runs = [run for run in runs if value_of(run, name) is None]
+    return [*(sortable_runs[index] for index in order), *unsortable_runs]
 
 
 def value_of(run: Mapping[str, Any], name: str) -> Any:
@@ -72,13 +76,13 @@ def value_of(run: Mapping[str, Any], name: str) -> Any:
 def compare(runs: Sequence[RunDetails]) -> RunComparison:
     """Compares runs field by field, separating differing fields from identical fields."""
     flat_runs = [dict(_flatten({name: run.get(name) for name in _COMPARED_FIELDS})) for run in runs]
-    all_names = dict.fromkeys(name for each in flat_runs for name in each)
+    all_names = dict.fromkeys(name for flat_run in flat_runs for name in flat_run)
     names = sorted(all_names, key=lambda name: _COMPARED_FIELDS.index(name.partition(".")[0]))
-    values = {name: [each.get(name) for each in flat_runs] for name in names}
+    values = {name: [flat_run.get(name) for flat_run in flat_runs] for name in names}
     return {
         "runs": [run["run"] for run in runs],
         "different": [{"name": n, "values": v} for n, v in values.items() if not _all_equal(v)],
-        "equal": {name: each[0] for name, each in values.items() if _all_equal(each)},
+        "equal": {name: flat_run[0] for name, flat_run in values.items() if _all_equal(flat_run)},
     }
 
 

@@ -58,12 +58,15 @@ def runs(
 ) -> list[ListedRun]:
     """Lists the runs that pass a filter, newest first."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        hits = (run for run in _iter_newest_runs(catalog) if is_shown(run.resource))
-        runs = (current_state(platform, run) for run in islice(hits, limit))
+        matching_runs = (run for run in _iter_newest_runs(catalog) if is_shown(run.resource))
+        runs = (current_state(platform, run) for run in islice(matching_runs, limit))
         # Release 0.1 recorded metrics in the registry only.
         return [
-            _run_row(r, None if "metrics" in r.status.detail else _version_of(gallery, r))
-            for r in runs
+            _run_row(
+                stored_run,
+                None if "metrics" in stored_run.status.detail else _version_of(gallery, stored_run),
+            )
+            for stored_run in runs
         ]
 
 
@@ -101,12 +104,12 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
             "environment": dict(lineage.environment),
             "parents": lineage.parents,
         }
-    report = folder / "report.json"
+    report_path = folder / "report.json"
     return {
         **row,
         **outputs,
         "folder": str(folder),
-        "report": str(report) if report.exists() else "",
+        "report": str(report_path) if report_path.exists() else "",
     }
 
 
@@ -116,9 +119,9 @@ def training_result(folder: Path) -> TrainingResult:
     return result
 
 
-def find_run(platform: Platform, text: str) -> StoredResource:
+def find_run(platform: Platform, reference: str) -> StoredResource:
     """Looks up a run by ID, ID suffix or model version. Raises NotFound."""
-    return current_state(platform, find_stored_run(platform, text))
+    return current_state(platform, find_stored_run(platform, reference))
 
 
 def current_state(platform: Platform, run: StoredResource) -> StoredResource:
@@ -164,13 +167,13 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {actor}"}
     if run.status.phase in ACTIVE_PHASES and not is_run_active(folder):
         run = close_lost_run(platform.home, platform.settings, run)
-        with control(platform, "tondo runs cancel") as commands:
-            record_run(commands, name, run.resource.spec, run.status)
+        with control(platform, "tondo runs cancel") as control_service:
+            record_run(control_service, name, run.resource.spec, run.status)
     return _run_row(run)
 
 
 def record_run(
-    commands: Control, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
+    control_service: Control, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> None:
     """Saves a run and its status to the catalog."""
     args = {
@@ -179,7 +182,7 @@ def record_run(
         "status": serialize_status(status),
         "project": project,
     }
-    commands.ask("record_run", args)
+    control_service.ask("record_run", args)
 
 
 def _version_of(gallery: Gallery, run: StoredResource) -> ModelVersion | None:

@@ -14,51 +14,56 @@ from tondo.serving.errors import Forbidden
 
 
 def unpack_project(
-    settings: Settings, who: Identity, code: str, folder: Path, project: str, alternative: str = ""
+    settings: Settings,
+    caller: Identity,
+    archive: str,
+    folder: Path,
+    project: str,
+    extra_hint: str = "",
 ) -> Path:
-    """Unpacks the uploaded archive ``code`` into ``folder`` and returns the project path.
+    """Unpacks the uploaded archive ``archive`` into ``folder`` and returns the project path.
 
-    If ``code`` is a directory, it is returned unchanged. Raises Forbidden if the caller may not
+    If ``archive`` is a directory, it is returned unchanged. Raises Forbidden if the caller may not
     upload code, or BadInput if the code belongs to another project.
     """
-    if Path(code).is_dir():  # it is on this machine
-        return Path(code)
-    authorize_code_upload(settings, who, project, alternative)
-    unpack(Path(code), folder, project)
-    actual = detect_project(folder)
-    if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
-        what = (
+    if Path(archive).is_dir():  # it is on this machine
+        return Path(archive)
+    authorize_code_upload(settings, caller, project, extra_hint)
+    unpack(Path(archive), folder, project)
+    actual_project = detect_project(folder)
+    if project not in ("", EVERYWHERE) and actual_project != project:  # names would resolve wrongly
+        message = (
             f"the model belongs to project {project}, "
-            f"but the uploaded code belongs to {actual or 'no project'}"
+            f"but the uploaded code belongs to {actual_project or 'no project'}"
         )
-        raise BadInput(what, f"Run the command in the folder of project {project}.")
+        raise BadInput(message, f"Run the command in the folder of project {project}.")
     return folder
 
 
 def authorize_code_upload(
-    settings: Settings, who: Identity, project: str | None, alternative: str = ""
+    settings: Settings, caller: Identity, project: str | None, extra_hint: str = ""
 ) -> None:
     """Raises Forbidden unless the caller may upload code to the project.
 
-    If ``project`` is None, permission in any project is enough. ``alternative`` is appended to the
+    If ``project`` is None, permission in any project is enough. ``extra_hint`` is appended to the
     error's hint.
     """
     setting = settings.training.sent_code
     if setting == "off":
-        what = "code uploads are disabled: this platform only runs code stored on its server"
+        message = "code uploads are disabled: this platform only runs code stored on its server"
         hint = "Ask an operator to apply the project on the server or change training.sent_code."
-        raise Forbidden(what, f"{hint} {alternative}".strip())
+        raise Forbidden(message, f"{hint} {extra_hint}".strip())
     role = Role.DEVELOPER if setting == "developers" else Role.OWNER
-    if who.has_role_in_any_project(role) if project is None else who.may(role, project):
+    if caller.has_role_in_any_project(role) if project is None else caller.may(role, project):
         return
-    if project is None and not who.has_role_in_any_project(Role.DEVELOPER):
-        raise missing_role_error(who, role, ANY_PROJECT)
-    if project is not None and not who.may(Role.DEVELOPER, project):
-        require_role(who, role, project)
+    if project is None and not caller.has_role_in_any_project(Role.DEVELOPER):
+        raise missing_role_error(caller, role, ANY_PROJECT)
+    if project is not None and not caller.may(Role.DEVELOPER, project):
+        require_role(caller, role, project)
     scope = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
-    what = f"{who.name} needs the owner role in {scope} to upload code"
+    message = f"{caller.name} needs the owner role in {scope} to upload code"
     hint = (
         "Ask an owner to run this command, "
         'or ask an operator to set training.sent_code to "developers".'
     )
-    raise Forbidden(what, f"{hint} {alternative}".strip())
+    raise Forbidden(message, f"{hint} {extra_hint}".strip())

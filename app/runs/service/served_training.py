@@ -55,15 +55,15 @@ def served_frame(
     rows, plans = spine_table(model, lake), [plan, *required_plans]
     snapshot = rows.latest()
     spine = read_spine(model, rows, snapshot, plans, sources)
-    tables, logged = logged_features(lake, plan, versions)
-    joined = None if logged is None else _join_log(spine, model.spine.served, logged)
-    if joined is None or not joined.num_rows:
+    tables, logged_rows = logged_features(lake, plan, versions)
+    joined_rows = None if logged_rows is None else _join_log(spine, model.spine.served, logged_rows)
+    if joined_rows is None or not joined_rows.num_rows:
         raise BadInput(
             f"no row in {model.spine.place} matches a logged request for service {plan.name!r}",
             f"Store each prediction's request_id in {model.spine.served!r}.",
         )
     path = folder / "served.parquet"
-    pq.write_table(joined, path)
+    pq.write_table(joined_rows, path)
     snapshots = {model.spine.place: snapshot}
     snapshots |= {name: lake.describe(name).snapshot or 0 for name in tables}
     return TrainingFrame(plan, (path,), {"snapshots": snapshots, "digest": file_digest(path)})
@@ -73,9 +73,9 @@ def logged_features(
     lake: Lake, plan: ServicePlan, versions: Collection[Version]
 ) -> tuple[list[str], pa.Table | None]:
     """Returns a service's log tables and the features logged for these versions."""
-    logs = [name for name in lake.tables() if name.startswith(LOG_PREFIX)]
+    log_tables = [name for name in lake.tables() if name.startswith(LOG_PREFIX)]
     outputs = {output.column for output in plan.outputs}
-    tables = [name for name in logs if outputs <= set(lake.describe(name).schema.names)]
+    tables = [name for name in log_tables if outputs <= set(lake.describe(name).schema.names)]
     if not tables:
         return [], None
     parts = [_read_log(lake, name, plan, versions) for name in tables]
@@ -97,22 +97,24 @@ def compatible_versions(platform: Platform, gallery: Gallery, plan: ServicePlan)
 def _read_log(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
     """Reads the request IDs and logged features for these versions, excluding shadow traffic."""
     outputs = [output.column for output in plan.outputs]
-    metadata = ["request_id", "row", "family", "version", "at"]
-    where = [NOT_SHADOW, Condition("service", "==", plan.name)]
-    rows = filter_by_versions(lake.scan(name, columns=[*metadata, *outputs], where=where), versions)
-    served = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
+    metadata_columns = ["request_id", "row", "family", "version", "at"]
+    filters = [NOT_SHADOW, Condition("service", "==", plan.name)]
+    rows = filter_by_versions(
+        lake.scan(name, columns=[*metadata_columns, *outputs], where=filters), versions
+    )
+    serving_columns = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
     features = {column: rows.column(column) for column in outputs}
-    return pa.table({"id": request_ids(rows), **served, **features})
+    return pa.table({"id": request_ids(rows), **serving_columns, **features})
 
 
-def _join_log(spine: pa.Table, id_column: str, logged: pa.Table) -> pa.Table:
+def _join_log(spine: pa.Table, id_column: str, logged_rows: pa.Table) -> pa.Table:
     """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
-    logged = logged.sort_by(SERVED_AT)
-    ids, first_indices = np.unique(logged.column("id").to_numpy(), return_index=True)
+    logged_rows = logged_rows.sort_by(SERVED_AT)
+    ids, first_indices = np.unique(logged_rows.column("id").to_numpy(), return_index=True)
     indices = pc.index_in(spine.column(id_column), pa.array(ids, pa.string()))
     is_logged = pc.is_valid(indices)
     rows = pa.array(first_indices).take(indices.filter(is_logged).combine_chunks())
-    joined, values = spine.filter(is_logged), logged.drop_columns(["id"]).take(rows)
+    joined_rows, values = spine.filter(is_logged), logged_rows.drop_columns(["id"]).take(rows)
     for name in values.column_names:
-        joined = joined.append_column(values.schema.field(name), values.column(name))
-    return joined
+        joined_rows = joined_rows.append_column(values.schema.field(name), values.column(name))
+    return joined_rows

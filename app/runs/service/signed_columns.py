@@ -36,45 +36,45 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
         return model
 
     def train_and_check(context: RunContext, dataset: Dataset) -> FittedModel:
-        fitted = train(context, dataset)
-        input_names = [column.name for column in fitted.columns or dataset.columns]
+        fitted_model = train(context, dataset)
+        input_names = [column.name for column in fitted_model.columns or dataset.columns]
         # The fitted columns may be converted or renamed, so names are matched with the family's.
         signature_names = {
             *names,
             *(c.name for name in names for c in _matching_columns(name, dataset.inputs)),
         }
         if all(column in signature_names for column in input_names):
-            return _with_order_remark(fitted, names, input_names, dataset)
-        what = (
+            return _with_order_remark(fitted_model, names, input_names, dataset)
+        message = (
             f"the model's signature lists {join_names(names)}, but the model would receive "
             f"columns {join_names(input_names)} by position"
         )
         if any(column in signature_names for column in input_names):
-            raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
-        return replace(fitted, remark="; ".join(filter(None, (fitted.remark, what))))
+            raise BadInput(message, "Declare the signature's columns as columns= in model.py.")
+        return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, message))))
 
     return replace(model, train=train_and_check)
 
 
 def _with_order_remark(
-    fitted: FittedModel, names: Sequence[str], input_names: Sequence[str], dataset: Dataset
+    fitted_model: FittedModel, names: Sequence[str], input_names: Sequence[str], dataset: Dataset
 ) -> FittedModel:
     """Adds a warning if MLflow would silently pass a LightGBM model its columns out of order."""
-    signature_names, used = (
-        [column.name for name in each for column in _matching_columns(name, dataset.inputs)]
-        for each in (names, input_names)
+    signature_names, used_names = (
+        [column.name for name in name_list for column in _matching_columns(name, dataset.inputs)]
+        for name_list in (names, input_names)
     )
     if (
-        fitted.framework != "lightgbm"
-        or signature_names == used
-        or sorted(signature_names) != sorted(used)
+        fitted_model.framework != "lightgbm"
+        or signature_names == used_names
+        or sorted(signature_names) != sorted(used_names)
     ):
-        return fitted
+        return fitted_model
     remark = (
         f"the model receives {join_names(input_names)} by name, as in training; MLflow "
         f"passes {join_names(names)} by position, so its predictions will differ"
     )
-    return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+    return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
 
 
 def _matching_columns(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:

@@ -63,7 +63,7 @@ def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | No
 
 
 def with_import_step(
-    model: CanvasModel, request: RunRequest, plan: ServicePlan, logged: MlflowSettings
+    model: CanvasModel, request: RunRequest, plan: ServicePlan, mlflow_settings: MlflowSettings
 ) -> CanvasModel:
     """Returns the model with a ``train`` step that imports the request's file.
 
@@ -77,15 +77,15 @@ def with_import_step(
 
     file, label = request.file, model.spine.labels().get("")
     assert file is not None
-    classes = ClassOptions(label, request.positive_class, tuple(request.classes))
+    class_options = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
         inputs = inputs_of(file)
-        if logged.columns:  # MLflow fills the tensor with these, whatever its name is
+        if mlflow_settings.columns:  # MLflow fills the tensor with these, whatever its name is
             inputs = replace(inputs, tensor="")
         model = with_file_inputs(file, inputs, model, plan)
     output_names = tuple(filter(None, map(str.strip, request.model_output.split(","))))
-    outputs = OutputOptions(model.spine.labels(), output_names)
-    options = ImportOptions(request.fill, classes, logged, outputs)
+    output_options = OutputOptions(model.spine.labels(), output_names)
+    options = ImportOptions(request.fill, class_options, mlflow_settings, output_options)
     return replace(model, train=partial(_import_step, file, options))
 
 
@@ -111,20 +111,26 @@ def with_unused_column_remark(
     assert train is not None
 
     def train_and_report(context: RunContext, dataset: Dataset) -> FittedModel:
-        fitted = train(context, dataset)
-        names = [column.name for column in fitted.columns or dataset.columns]
-        unused = unused_columns(names, _readable_columns(family, plan))
-        unused = [name for name in unused if name not in family.left_out]
-        remark = f"the model does not use these columns: {join_names(unused)}" if unused else ""
-        return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+        fitted_model = train(context, dataset)
+        names = [column.name for column in fitted_model.columns or dataset.columns]
+        unused_names = unused_columns(names, _readable_columns(family, plan))
+        unused_names = [name for name in unused_names if name not in family.left_out]
+        remark = (
+            f"the model does not use these columns: {join_names(unused_names)}"
+            if unused_names
+            else ""
+        )
+        return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
 
     return replace(model, train=train_and_report)
 
 
 def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColumn, ...]:
     """Returns the model's declared columns, or else all service outputs of a supported type."""
-    readable = (*NUMERIC, *LISTS, TEXT)
-    outputs = {name: col(name) for name, dtype in output_types(plan).items() if dtype in readable}
+    supported_dtypes = (*NUMERIC, *LISTS, TEXT)
+    outputs = {
+        name: col(name) for name, dtype in output_types(plan).items() if dtype in supported_dtypes
+    }
     return matrix_columns(plan, outputs if model.columns is None else model.columns)
 
 
@@ -142,13 +148,15 @@ def with_file_inputs(
     if not has_names(names, columns):
         return _with_numeric_columns(file, inputs.count, model, plan)
     is_declared = model.columns is not None
-    optional = [
+    optional_columns = [
         column
         for column in columns
         if not is_declared and (column.length is not None or column.categories is not None)
     ]
-    required = [c for c in columns if c not in optional and c.name not in model.left_out]
-    input_columns = match_columns(names, required, optional)
+    required_columns = [
+        c for c in columns if c not in optional_columns and c.name not in model.left_out
+    ]
+    input_columns = match_columns(names, required_columns, optional_columns)
     return replace(model, columns={column.name: column.expr for column in input_columns})
 
 
@@ -178,9 +186,11 @@ def _with_numeric_columns(
     return replace(model, columns=scalars)
 
 
-def with_import_metadata(model: CanvasModel, file: Path, learned_until: int | None) -> CanvasModel:
+def with_import_metadata(
+    model: CanvasModel, file: Path, training_cutoff: int | None
+) -> CanvasModel:
     """Returns a copy of the model with import metadata as parameters and baselines removed."""
     parameters = {"objective": model.objective, IMPORTED: file.name}
-    if learned_until is not None:
-        parameters[UNTIL] = format_time(learned_until)
+    if training_cutoff is not None:
+        parameters[UNTIL] = format_time(training_cutoff)
     return replace(model, parameters=parameters, baselines=())

@@ -8,8 +8,8 @@ from collections.abc import Collection, Mapping
 
 def least_loaded_node(placements: Mapping[str, str], nodes: Collection[str]) -> str:
     """Returns the node with the fewest workers. ``placements`` maps workers to nodes."""
-    load = Counter(placements.values())
-    return min(sorted(nodes), key=lambda node: load[node])
+    worker_counts = Counter(placements.values())
+    return min(sorted(nodes), key=lambda node: worker_counts[node])
 
 
 def workers_to_move(placements: Mapping[str, str], nodes: Collection[str]) -> frozenset[str]:
@@ -17,14 +17,16 @@ def workers_to_move(placements: Mapping[str, str], nodes: Collection[str]) -> fr
 
     Always includes workers whose node is not in ``nodes``.
     """
-    load = Counter(placements.values())
-    per_node, remainder = divmod(len(placements), max(len(nodes), 1))
-    nodes_by_load = sorted(nodes, key=lambda node: (-load[node], node))
-    capacity = {node: per_node + (rank < remainder) for rank, node in enumerate(nodes_by_load)}
-    to_move = set()
+    worker_counts = Counter(placements.values())
+    workers_per_node, remainder = divmod(len(placements), max(len(nodes), 1))
+    nodes_by_load = sorted(nodes, key=lambda node: (-worker_counts[node], node))
+    capacity = {
+        node: workers_per_node + (rank < remainder) for rank, node in enumerate(nodes_by_load)
+    }
+    excess_workers = set()
     for worker in sorted(placements, reverse=True):
         node = placements[worker]
-        if load[node] > capacity.get(node, 0):
-            load[node] -= 1
-            to_move.add(worker)
-    return frozenset(to_move)
+        if worker_counts[node] > capacity.get(node, 0):
+            worker_counts[node] -= 1
+            excess_workers.add(worker)
+    return frozenset(excess_workers)

@@ -68,10 +68,10 @@ class EventIntake:
         Conflict if the log cannot be written.
         """
         with self.platform.catalog() as catalog:
-            stored = catalog.get("Source", source)
-            project = stored.resource.project
+            stored_source = catalog.get("Source", source)
+            project = stored_source.resource.project
             quotas = self._quotas.of(catalog, project)
-        definition = self._definition(stored)
+        definition = self._definition(stored_source)
         check_no_topic(definition)
         tolerance = self.platform.settings.lake.future_tolerance_s * _SECOND
         events = read_events(body, lines=lines)
@@ -82,11 +82,11 @@ class EventIntake:
             self._quotas.admit_batch(project, quotas, IncomingData(len(events), len(body))),
             self._open_appenders(definition) as appenders,
         ):
-            appended = _append_partitions(appenders, rows_by_partition)
+            partition_appends = _append_partitions(appenders, rows_by_partition)
         result: AppendedEvents = {
             "stream": str(definition.stream),
             "events": len(events),
-            "partitions": appended,
+            "partitions": partition_appends,
         }
         if remarks.counts:
             result["remarks"] = list(remarks.texts())
@@ -108,30 +108,34 @@ class EventIntake:
     def let_go(self) -> None:
         """Closes logs unused since the last call, so that other processes can append to them."""
         with self._mutex:
-            idle = [name for name, entry in self._logs.items() if not (entry.users or entry.used)]
-            for entry in self._logs.values():
-                entry.used = False
-            idle_logs = [self._logs.pop(name) for name in idle]
-        for entry in idle_logs:
-            entry.log.close()
+            idle_keys = [
+                name
+                for name, open_log in self._logs.items()
+                if not (open_log.users or open_log.used)
+            ]
+            for open_log in self._logs.values():
+                open_log.used = False
+            idle_logs = [self._logs.pop(name) for name in idle_keys]
+        for open_log in idle_logs:
+            open_log.log.close()
         self._quotas.close_idle()
 
     def _load_source(self, name: str) -> Source:
         """Returns a source's current definition, including its schema."""
         with self.platform.catalog() as catalog:
-            stored = catalog.get("Source", name)
-        return self._definition(stored)
+            stored_source = catalog.get("Source", name)
+        return self._definition(stored_source)
 
-    def _definition(self, stored: StoredResource) -> Source:
-        name = stored.resource.name
+    def _definition(self, stored_source: StoredResource) -> Source:
+        name = stored_source.resource.name
         version, source = self._sources.get(name, (0, None))
-        if source is None or version != stored.version:
+        if source is None or version != stored_source.version:
             library = self.platform.library()
             source = library.source(name)
             require_stream(source)
             source_for_stream(library, str(source.stream))
             if source.schema is not None:  # otherwise its table may still be created
-                self._sources[name] = (stored.version, source)
+                self._sources[name] = (stored_source.version, source)
         return source
 
     @contextmanager
@@ -144,21 +148,21 @@ class EventIntake:
                 "Send the events again.",
             )
         try:
-            name = (str(source.stream), source.partitions)
-            entry = self._logs.get(name)
-            if entry is None:
-                log = self.platform.event_log(*name)
+            log_key = (str(source.stream), source.partitions)
+            open_log = self._logs.get(log_key)
+            if open_log is None:
+                log = self.platform.event_log(*log_key)
                 appenders = [SharedAppender(log, p, timeout_s) for p in range(source.partitions)]
-                entry = self._logs[name] = _OpenLog(log, appenders)
-            entry.users += 1
+                open_log = self._logs[log_key] = _OpenLog(log, appenders)
+            open_log.users += 1
         finally:
             self._mutex.release()
         try:
-            yield entry.appenders
+            yield open_log.appenders
         finally:
             with self._mutex:
-                entry.users -= 1
-                entry.used = True
+                open_log.users -= 1
+                open_log.used = True
 
 
 class EventWriter(EventIntake):
@@ -204,15 +208,15 @@ class EventWriter(EventIntake):
 def _append_partitions(
     appenders: Sequence[SharedAppender], rows_by_partition: Mapping[int, Rows]
 ) -> list[PartitionAppend]:
-    appended: list[PartitionAppend] = []
+    partition_appends: list[PartitionAppend] = []
     for partition, rows in rows_by_partition.items():
         try:
             offset = appenders[partition].append(rows)
         except (Conflict, Unavailable) as error:
-            if appended:
+            if partition_appends:
                 raise Unavailable(
                     f"{error.what}; some of the events were appended", _RETRY_HINT
                 ) from None
             raise Unavailable(error.what, error.hint) from None
-        appended.append({"partition": partition, "offset": offset, "events": len(rows)})
-    return appended
+        partition_appends.append({"partition": partition, "offset": offset, "events": len(rows)})
+    return partition_appends

@@ -67,8 +67,12 @@ def _stream_projects(platform: Platform) -> dict[Source, str]:
     """Maps each streaming source to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
-    sources = ((each.definition, each.project) for each in resources)
-    return {s: project for s, project in sources if isinstance(s, Source) and s.stream is not None}
+    sources = ((resource.definition, resource.project) for resource in resources)
+    return {
+        source: project
+        for source, project in sources
+        if isinstance(source, Source) and source.stream is not None
+    }
 
 
 def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
@@ -77,11 +81,11 @@ def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
     lake = platform.lake() if platform.has_lake else None
     if lake is None or table not in lake.tables():
         return []
-    last = _latest_snapshot(lake, table)
-    if last is None or last.rows > _MAX_DEAD_LETTERS:
+    latest_snapshot = _latest_snapshot(lake, table)
+    if latest_snapshot is None or latest_snapshot.rows > _MAX_DEAD_LETTERS:
         return []
-    by_reason = lake.scan(table, columns=[REASON_COLUMN, FILE_COLUMN]).group_by(REASON_COLUMN)
-    counts = by_reason.aggregate([([], "count_all"), (FILE_COLUMN, "max")])
+    reason_groups = lake.scan(table, columns=[REASON_COLUMN, FILE_COLUMN]).group_by(REASON_COLUMN)
+    counts = reason_groups.aggregate([([], "count_all"), (FILE_COLUMN, "max")])
     rows = counts.sort_by([("count_all", "descending"), (REASON_COLUMN, "ascending")]).slice(
         0, _MAX_REASONS
     )

@@ -79,7 +79,9 @@ def open_processor(
             lake=platform.lake(),
             future_tolerance=platform.settings.lake.future_tolerance_s * 1_000_000,
             snapshots=snapshots,
-            open_log=lambda other: platform.event_log(str(other.stream), other.partitions),
+            open_log=lambda other_source: platform.event_log(
+                str(other_source.stream), other_source.partitions
+            ),
         )
     except BaseException:
         checkpoint.close()
@@ -117,9 +119,9 @@ def checkpoint_folder(platform: Platform) -> Path:
         return home.stream
     name = hashlib.sha256(str(home.root).encode()).hexdigest()[:12]
     cluster_dir = Path(base_dir) / name / cluster.id
-    for other in cluster_dir.parent.glob("*"):
-        if other != cluster_dir:
-            shutil.rmtree(other, ignore_errors=True)
+    for sibling_dir in cluster_dir.parent.glob("*"):
+        if sibling_dir != cluster_dir:
+            shutil.rmtree(sibling_dir, ignore_errors=True)
     return cluster_dir / node_id()
 
 
@@ -140,11 +142,11 @@ def definitions(platform: Platform) -> ActiveDefinitions:
     if cluster is None or single_node_settings(platform.settings):
         return platform.active_definitions()
     data = ActorControl(cluster).ask("definitions", {})
-    resources, replaced = (
-        map(deserialize_resource, data[part]) for part in ("resources", "replaced")
+    resources, replaced_resources = (
+        map(deserialize_resource, data[key]) for key in ("resources", "replaced")
     )
     return ActiveDefinitions(
-        platform.with_table_schemas(build_library(resources, replaced)), data["readers"]
+        platform.with_table_schemas(build_library(resources, replaced_resources)), data["readers"]
     )
 
 

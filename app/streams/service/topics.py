@@ -17,11 +17,11 @@ from tondo.features.definitions.sources import Source
 def replay(platform: Platform, name: str) -> ReplayedTopic:
     """Reprocesses a source's dead letters, and ingests any that are now valid."""
     results = _call_workers(platform, name, "replay")
-    reasons = sum((Counter[str](each["reasons"]) for each in results), Counter[str]())
+    reasons = sum((Counter[str](result["reasons"]) for result in results), Counter[str]())
     return {
         "source": name,
-        "replayed": sum(each["replayed"] for each in results),
-        "left": sum(each["left"] for each in results),
+        "replayed": sum(result["replayed"] for result in results),
+        "left": sum(result["left"] for result in results),
         "reasons": [{"reason": text, "messages": count} for text, count in reasons.most_common()],
     }
 
@@ -34,7 +34,7 @@ def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
             "Remove --from.",
         )
     results = _call_workers(platform, name, "resume", start)
-    return {"source": name, "actions": [text for actions in results for text in actions]}
+    return {"source": name, "actions": [action for actions in results for action in actions]}
 
 
 def _call_workers(
@@ -53,7 +53,9 @@ def _call_workers(
     ray = connect(cluster)
     workers = [get_running_actor(ray, actor) for actor in stream_actors(source)]
     try:
-        return list(ray.get([getattr(w, method).remote(*arguments, **options) for w in workers]))
+        return list(
+            ray.get([getattr(worker, method).remote(*arguments, **options) for worker in workers])
+        )
     except ray.exceptions.RayTaskError as error:
         raise error.cause from None
     except ray.exceptions.RayActorError:

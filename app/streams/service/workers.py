@@ -49,17 +49,17 @@ class StreamWorkers:
 
     def refresh(self, sources: Iterable[Source]) -> None:
         """Tells Kafka stream workers to reload their source if its definition has changed."""
-        current = {
+        current_sources = {
             name: to_data(source) if source.topic else None
             for source in sources
             if source.stream
             for name in stream_actors(source)
         }
-        for name in current:
-            if current.get(name) != self._sources.get(name):
+        for name in current_sources:
+            if current_sources.get(name) != self._sources.get(name):
                 with suppress(ValueError):  # a worker that starts later reads the current source
                     ray.get_actor(name, namespace=NAMESPACE).refresh.remote()
-        self._sources = dict(current)
+        self._sources = dict(current_sources)
 
     def crowded(self, names: Collection[str]) -> frozenset[str]:
         """Returns the names of the workers and event writer that should move to another node."""
@@ -71,8 +71,8 @@ class StreamWorkers:
         is_misplaced = reported_nodes.pop(EVENTS, nodes[0]) not in nodes
         placements = {name: node for name, node in self._placements.items() if name in workers}
         self._placements = placements | reported_nodes
-        to_move = workers_to_move(self._placements, nodes) & reported_nodes.keys()
-        return to_move | {EVENTS} if is_misplaced else to_move
+        excess_workers = workers_to_move(self._placements, nodes) & reported_nodes.keys()
+        return excess_workers | {EVENTS} if is_misplaced else excess_workers
 
     def start(self, name: str) -> Any:
         """Starts a partition's worker on the least loaded node, unless it is running.
@@ -127,11 +127,11 @@ def call_workers(method: str, names: Collection[str], timeout_s: float) -> dict[
         with suppress(ValueError):
             actor = ray.get_actor(name, namespace=NAMESPACE)
             calls[getattr(actor, method).options(max_task_retries=0).remote()] = name
-    ready, _ = (
+    finished_calls, _ = (
         ray.wait(list(calls), num_returns=len(calls), timeout=timeout_s) if calls else ([], [])
     )
     results = {}
-    for call in ready:
+    for call in finished_calls:
         with suppress(ray.exceptions.RayError):
             results[calls[call]] = ray.get(call)
     return results
