@@ -48,8 +48,8 @@ def silence(
 ) -> None:
     """Silence a resource's alerts temporarily; --for 0s removes the silence."""
     with usage():
-        until = current_client().silence(resource, length, reason)["until"]
-    say(f"{resource} is silenced until {until}")
+        expires_at = current_client().silence(resource, length, reason)["until"]
+    say(f"{resource} is silenced until {expires_at}")
 
 
 @app.command()

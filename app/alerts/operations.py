@@ -50,12 +50,14 @@ def silence(platform: Platform, who: Identity, request: Silence) -> SilencedReso
     if address in PARTS:
         require_role(who, Role.OPERATOR, EVERYWHERE)
     else:
-        kind, _, text = address.partition("/")
-        name = scope_to_caller(platform, who).called(parse_kind(kind), text)
+        kind, _, resource_name = address.partition("/")
+        name = scope_to_caller(platform, who).called(parse_kind(kind), resource_name)
         require_visible(who, platform, {"kind": kind, "name": name})
         with platform.catalog() as catalog:
             resource = catalog.get(parse_kind(kind), name).resource
         require_role(who, Role.OWNER, resource_project(resource, {}))
         address = resource.address
-    until = silence_alerts(platform, address, read_duration_or_zero(request.length), request.reason)
-    return {"resource": address, "until": until}
+    expires_at = silence_alerts(
+        platform, address, read_duration_or_zero(request.length), request.reason
+    )
+    return {"resource": address, "until": expires_at}

@@ -97,7 +97,7 @@ def predict(
     """Sends one request to the prediction service."""
     name = scope_to_caller(platform, who).resolve_model(model)
     with platform.catalog() as catalog:
-        chain = chains_by_model_name(each.resource for each in catalog.list("Chain")).get(name)
+        chain = chains_by_model_name(entry.resource for entry in catalog.list("Chain")).get(name)
     if chain is None:
         _deployment_spec(platform, who, model)
     else:
@@ -108,12 +108,12 @@ def predict(
     return response
 
 
-def _deployment_spec(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
+def _deployment_spec(platform: Platform, caller: Identity, model: str) -> DeploymentSpec:
     """Returns the spec of a model's deployment. Raises NotFound if the caller has no access."""
-    name = scope_to_caller(platform, who).resolve_model(model)
-    with mask_not_found(who, "Model", model), platform.catalog() as catalog:
+    name = scope_to_caller(platform, caller).resolve_model(model)
+    with mask_not_found(caller, "Model", model), platform.catalog() as catalog:
         deployment, spec = deployment_of(name, catalog.list("Deployment"))
-        require_visible(who, platform, {"deployment": deployment.resource.name})
+        require_visible(caller, platform, {"deployment": deployment.resource.name})
     return spec
 
 

@@ -72,21 +72,21 @@ def adapt(
     """Shift traffic toward the better arms now, without waiting for an automatic update."""
     result = current_client().adapt(name)
     rows = [
-        [arm, f"{share:.1%}", format_cell(result["best"].get(arm))]
-        for arm, share in result["shares"].items()
+        [arm, f"{fraction:.1%}", format_cell(result["best"].get(arm))]
+        for arm, fraction in result["shares"].items()
     ]
     show_one(result, output, lambda: "\n".join(align_columns([["ARM", "SHARE", "BEST"], *rows])))
 
 
 def _format_report(report: ExperimentReport) -> str:
-    ratio = report["sampleRatio"]
-    header = ["ARM", "VERSIONS", "UNITS", *(["SHARE"] if ratio is not None else [])]
-    arms = [
+    sample_ratio = report["sampleRatio"]
+    header = ["ARM", "VERSIONS", "UNITS", *(["SHARE"] if sample_ratio is not None else [])]
+    arm_rows = [
         [arm["arm"], format_cell(arm["versions"]), f"{arm['units']:,}", f"{arm['share']:.0%}"]
         for arm in report["arms"]
     ]
     lines = [decision["text"] for decision in report["decisions"]]
-    lines += ["", *align_columns([header, *(row[: len(header)] for row in arms)])]
+    lines += ["", *align_columns([header, *(row[: len(header)] for row in arm_rows)])]
     comparisons = [*report["metrics"], *report["segments"]]
     if comparisons:
         names = ["METRIC", "ARM", "SEGMENT", "UNITS", "CONTROL", "DIFFERENCE", "LOW", "HIGH", "P"]

@@ -65,9 +65,9 @@ def _check_and_act(name: str, until: str | None) -> MonitorCheck:
     from tondo.app.operations.requests import parse_cutoff
 
     end = parse_cutoff(platform().clock, until)
-    with progress(f"monitor {name}") as advance:
+    with progress(f"monitor {name}") as on_progress:
         full_name = platform().called("Monitor", name)
-        return check_monitor(platform(), full_name, end, advance, acts=True)
+        return check_monitor(platform(), full_name, end, on_progress, acts=True)
 
 
 @app.command()
@@ -115,15 +115,17 @@ def _metric_getter(name: str) -> Callable[[VersionQuality], float | None]:
 
 
 def _format_check(data: MonitorCheck) -> str:
-    freshness = [_format_freshness(each) for each in data["freshness"]]
+    freshness_lines = [_format_freshness(source) for source in data["freshness"]]
     header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE"]
     header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
-    rules = [f"Rule/{n}: {rule['decision']}: {rule['why']}" for n, rule in data["rules"].items()]
-    rules += [f"started {data['run']}"] if data.get("run") else []
+    rule_lines = [
+        f"Rule/{n}: {rule['decision']}: {rule['why']}" for n, rule in data["rules"].items()
+    ]
+    rule_lines += [f"started {data['run']}"] if data.get("run") else []
     table = (
         align_columns([header, *map(_format_column, data["columns"])]) if data["columns"] else []
     )
-    return "\n".join([data["text"], *table, *freshness, *rules])
+    return "\n".join([data["text"], *table, *freshness_lines, *rule_lines])
 
 
 def _format_freshness(source: SourceFreshness) -> str:

@@ -52,8 +52,8 @@ def quality(
     with usage():
         start, end = (parse_time(t) if t else None for t in (request.since, request.until))
         period = EvaluationPeriod(start, end, read_duration(request.every) if request.every else 0)
-        within = read_duration(request.within)
-    return live_quality(platform, family, period, within, advance)
+        max_label_delay = read_duration(request.within)
+    return live_quality(platform, family, period, max_label_delay, advance)
 
 
 @operation("POST", "/services/{service}/check", Role.VIEWER)
@@ -67,6 +67,8 @@ def health(platform: Platform, who: Identity, family: str = "") -> list[ModelHea
     """Returns the health findings for each champion, least healthy first."""
     if family:
         require_visible(who, platform, {"family": family})
-    families = projects_by_family(platform)
+    family_projects = projects_by_family(platform)
     rows = model_health(platform, family)
-    return filter_visible(rows, who, lambda row: families.get(row["model"].partition(":")[0], ""))
+    return filter_visible(
+        rows, who, lambda row: family_projects.get(row["model"].partition(":")[0], "")
+    )

@@ -37,14 +37,17 @@ def rollout_alerts(deployments: Iterable[StoredResource]) -> Iterator[Finding]:
 
 
 def unserved_alerts(
-    deployments: Iterable[StoredResource], training: Collection[str], started_at: int, now: int
+    deployments: Iterable[StoredResource],
+    training_families: Collection[str],
+    started_at: int,
+    now: int,
 ) -> Iterator[Finding]:
     """Yields an alert for each deployment that is not serving requests.
 
-    ``training`` lists the model families with a run in progress, and ``started_at`` is the control
-    loop's start time (UTC µs). The grace period for loading a version resets on restart, because
-    nothing loads while the platform is down. The grace period for a missing version does not reset,
-    so restarts cannot postpone that alert forever.
+    ``training_families`` lists the model families with a run in progress, and ``started_at`` is the
+    control loop's start time (UTC µs). The grace period for loading a version resets on restart,
+    because nothing loads while the platform is down. The grace period for a missing version does
+    not reset, so restarts cannot postpone that alert forever.
     """
     for deployment in deployments:
         if not (reason := not_serving_reason(deployment.status)):
@@ -52,17 +55,19 @@ def unserved_alerts(
         address, progress = deployment.resource.address, progress_from_status(deployment.status)
         hint = f"Run: tondo why {address}"
         if progress.serving is not None:
-            serving = deployment.status.condition("Serving")
-            elapsed = now - max(serving.at if serving else 0, started_at)
-            is_due = elapsed >= (SERVING_TIMEOUT if progress.outage in OUTAGES else RELOAD_TIMEOUT)
+            serving_condition = deployment.status.condition("Serving")
+            elapsed = now - max(serving_condition.at if serving_condition else 0, started_at)
+            has_timed_out = elapsed >= (
+                SERVING_TIMEOUT if progress.outage in OUTAGES else RELOAD_TIMEOUT
+            )
         else:
-            since, hint = progress.since or deployment.created_at, progress.hint or hint
+            down_since, hint = progress.since or deployment.created_at, progress.hint or hint
             lacks_version = bool(deployment.status.phase) and progress.target is None
-            elapsed = now - (since if lacks_version else max(since, started_at))
-            is_due = _is_refused(progress) or elapsed >= SERVING_TIMEOUT
-            if lacks_version and deployment.resource.spec["family"] in training:
+            elapsed = now - (down_since if lacks_version else max(down_since, started_at))
+            has_timed_out = _is_refused(progress) or elapsed >= SERVING_TIMEOUT
+            if lacks_version and deployment.resource.spec["family"] in training_families:
                 hint = "A model version is being trained. To see its progress: tondo runs list"
-        yield Alert(address, "unserved", reason, hint) if is_due else Unknown(address)
+        yield Alert(address, "unserved", reason, hint) if has_timed_out else Unknown(address)
 
 
 def _unsteady_deployments(

@@ -76,33 +76,38 @@ def drift_alerts(monitors: Iterable[StoredResource]) -> Iterator[Finding]:
 
 
 def budget_alerts(
-    stored: Sequence[StoredResource],
-    hour: Mapping[str, SloCounts],
-    month: Mapping[str, SloCounts],
+    stored_resources: Sequence[StoredResource],
+    hourly_counts: Mapping[str, SloCounts],
+    monthly_counts: Mapping[str, SloCounts],
     estimates: Mapping[int, Mapping[str, int]],
 ) -> Iterator[Alert]:
     """Yields SLO alerts for the given chains, deployments and projects.
 
-    ``hour`` and ``month`` map each model to its request counts for the last hour and for the SLO
-    window. ``estimates`` contains the failures estimated for downtime, keyed by window length and
-    then by model.
+    ``hourly_counts`` and ``monthly_counts`` map each model to its request counts for the last hour
+    and for the SLO window. ``estimates`` contains the failures estimated for downtime, keyed by
+    window length and then by model.
     """
-    failing = {model for model, counts in hour.items() if counts.failed or counts.is_slow}
-    failing |= {model for model, counts in month.items() if counts.failed}
-    if not failing:
+    failing_models = {
+        model for model, counts in hourly_counts.items() if counts.failed or counts.is_slow
+    }
+    failing_models |= {model for model, counts in monthly_counts.items() if counts.failed}
+    if not failing_models:
         return  # checking thousands of deployments takes time
-    resources = [each.resource for each in stored]
+    resources = [entry.resource for entry in stored_resources]
     projects = project_specs(resources)
     for model, resource in {**served_models(resources), **chains_by_model_name(resources)}.items():
-        if model not in failing:
+        if model not in failing_models:
             continue
-        counts, target = hour.get(model, SloCounts()), projects[resource.project].slo.availability
+        counts, target = (
+            hourly_counts.get(model, SloCounts()),
+            projects[resource.project].slo.availability,
+        )
         hint = f"Run: tondo slo {resource.project}".strip()
-        rate = budget_usage(counts, target) or 0
-        if rate >= FAST_BURN_RATE:
+        burn_rate = budget_usage(counts, target) or 0
+        if burn_rate >= FAST_BURN_RATE:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
-                f"{rate:.0f} times the rate that the SLO of {target:.6g} allows"
+                f"{burn_rate:.0f} times the rate that the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(RECENT_WINDOW, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
@@ -111,10 +116,10 @@ def budget_alerts(
             latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
             text = f"{slow_responses} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
-        total = month.get(model, SloCounts())
-        if is_budget_exhausted(total, target):
+        totals = monthly_counts.get(model, SloCounts())
+        if is_budget_exhausted(totals, target):
             text = (
-                f"the error budget is exhausted: {total.failed:,} of {total.requests:,} requests "
+                f"the error budget is exhausted: {totals.failed:,} of {totals.requests:,} requests "
                 f"in {WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(WINDOW, {}).get(model, 0))}"
             )

@@ -58,8 +58,12 @@ class ComponentProblems:
 
 def streaming_sources(resources: Iterable[Resource]) -> dict[str, Resource]:
     """Returns the streaming sources by stream name."""
-    sources = (each for each in resources if each.kind == "Source")
-    return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
+    sources = (resource for resource in resources if resource.kind == "Source")
+    return {
+        name: resource
+        for resource in sources
+        if (name := resource.spec["definition"].get("stream"))
+    }
 
 
 def component_findings(problems: ComponentProblems) -> dict[OutageKind, list[Finding]]:

@@ -100,13 +100,15 @@ class Alerting:
         """Records which platform components are down."""
         problems = find_problems()
 
-        def streams() -> Iterable[Finding]:
+        def check_streams() -> Iterable[Finding]:
             # Reading thousands of sources every few seconds would take time from other work.
             sources = self._catalog.resources("Source") if problems.streams else ()
             return stream_findings(problems, streaming_sources(sources))
 
-        by_kind = {str(kind): findings for kind, findings in component_findings(problems).items()}
-        self._record_findings({**by_kind, "stream": _run_check_safely(streams)})
+        findings_by_kind = {
+            str(kind): findings for kind, findings in component_findings(problems).items()
+        }
+        self._record_findings({**findings_by_kind, "stream": _run_check_safely(check_streams)})
         self._ledger.save()
 
     def record_task_outcome(self, name: str, error: Exception | None) -> None:
@@ -114,18 +116,22 @@ class Alerting:
         self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
 
     def _check_serving(self, now: int) -> Iterable[Finding]:
-        training = {
+        training_families = {
             run.resource.spec["model"] for run in self._catalog.list_by_phase("Run", *ACTIVE_PHASES)
         }
-        return unserved_alerts(self._catalog.list("Deployment"), training, self._started, now)
+        return unserved_alerts(
+            self._catalog.list("Deployment"), training_families, self._started, now
+        )
 
     def _check_budgets(self, now: int) -> Iterable[Finding]:
-        hour, month = (
+        hourly_counts, monthly_counts = (
             self._levels.recent_counts(RECENT_WINDOW, now),
             self._levels.recent_counts(WINDOW, now),
         )
-        stored = self._catalog.list("Chain", "Deployment", "Project")
-        return budget_alerts(stored, hour, month, self._levels.coverage(now).estimates)
+        stored_resources = self._catalog.list("Chain", "Deployment", "Project")
+        return budget_alerts(
+            stored_resources, hourly_counts, monthly_counts, self._levels.coverage(now).estimates
+        )
 
     def _latest_findings(self, name: str) -> Iterable[Finding]:
         """Returns a background check's latest findings, omitting deleted resources."""
@@ -137,34 +143,39 @@ class Alerting:
     def _record_findings(self, findings: Mapping[str, Sequence[Finding]]) -> None:
         """Opens and resolves alerts based on ``findings``, which is keyed by check name."""
         now, has_receiver = self._clock.now(), self._settings.has_receiver
-        alerts, unknown = list[Alert](), dict[str, set[str]]()
+        alerts, unchecked_resources = list[Alert](), dict[str, set[str]]()
         for check, results in findings.items():
-            alerts += [each for each in results if isinstance(each, Alert)]
-            unknowns = [each for each in results if isinstance(each, Unknown)]
-            self._ledger.update(check, unknowns, now)
+            alerts += [finding for finding in results if isinstance(finding, Alert)]
+            inconclusive_findings = [finding for finding in results if isinstance(finding, Unknown)]
+            self._ledger.update(check, inconclusive_findings, now)
             for kind in _KINDS.get(check, (check,)):
-                unknown[kind] = {each.resource for each in unknowns}
-        alerts += [*self._inconclusive_alerts(unknown, alerts, now), *self._ledger.alerts()]
-        self._alert_store.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
+                unchecked_resources[kind] = {finding.resource for finding in inconclusive_findings}
+        alerts += [
+            *self._inconclusive_alerts(unchecked_resources, alerts, now),
+            *self._ledger.alerts(),
+        ]
+        self._alert_store.note(
+            alerts, now, deliver=has_receiver, kinds=[*unchecked_resources, "check"]
+        )
         if has_receiver:
             self.delivery.start()
 
     def _inconclusive_alerts(
-        self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
+        self, unchecked_resources: Mapping[str, set[str]], firing_alerts: Sequence[Alert], now: int
     ) -> list[Alert]:
         """Returns the open alerts whose check was inconclusive.
 
-        ``unknown`` maps each alert kind to the resources that could not be checked.
+        ``unchecked_resources`` maps each alert kind to the resources that could not be checked.
         """
-        if not any(unknown.values()):
+        if not any(unchecked_resources.values()):
             return []
-        decided = {(alert.resource, str(alert.kind)) for alert in current}
+        firing_keys = {(alert.resource, str(alert.kind)) for alert in firing_alerts}
         return [
             _as_alert(record)
             for record in self._alert_store.read(now)[0]
             if record.ended is None
-            and unknown.get(record.kind, set()) & {"", record.resource}
-            and (record.resource, record.kind) not in decided
+            and unchecked_resources.get(record.kind, set()) & {"", record.resource}
+            and (record.resource, record.kind) not in firing_keys
             and self._exists(record.resource)
         ]
 
@@ -191,14 +202,14 @@ def _run_check_safely(check: Check) -> list[Finding]:
 
 
 def _as_alert(record: StoredAlert) -> Alert:
-    kind, pause = cast(Any, record.kind), PAUSES.get(record.kind, 0)
-    return Alert(record.resource, kind, record.text, record.hint, record.version, pause)
+    kind, reopen_window = cast(Any, record.kind), PAUSES.get(record.kind, 0)
+    return Alert(record.resource, kind, record.text, record.hint, record.version, reopen_window)
 
 
 def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     """Returns the alerts from the last 30 days with their delivery state, newest first."""
-    alerts, silenced = AlertStore(home.alerts).read(clock.now())
-    states = delivery_states(home, alerts, silenced)
+    alerts, silences = AlertStore(home.alerts).read(clock.now())
+    states = delivery_states(home, alerts, silences)
     return [
         {
             **alert_payload(alert),
@@ -210,8 +221,8 @@ def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     ]
 
 
-def silence_alerts(platform: Platform, resource: str, length: int, reason: str) -> str:
-    """Silences a resource's alerts for ``length`` µs and returns the expiry time.
+def silence_alerts(platform: Platform, resource: str, duration: int, reason: str) -> str:
+    """Silences a resource's alerts for ``duration`` µs and returns the expiry time.
 
     Raises NotFound if the resource does not exist.
     """
@@ -219,18 +230,18 @@ def silence_alerts(platform: Platform, resource: str, length: int, reason: str) 
         kind, _, name = resource.partition("/")
         with platform.catalog() as catalog:
             resource = catalog.get(parse_kind(kind), name).resource.address
-    until = platform.clock.now() + length
-    expiry = format_time(until)
-    AlertStore(platform.home.alerts).silence(resource, Silence(until, reason, whoami()))
+    expires_at = platform.clock.now() + duration
+    expiry = format_time(expires_at)
+    AlertStore(platform.home.alerts).silence(resource, Silence(expires_at, reason, whoami()))
     kind, _, name = resource.partition("/")
     audit_entry = {
         "kind": kind,
         "name": name,
         "action": "order",
-        "what": f"alerts silenced until {expiry}" if length else "alerts resumed",
+        "what": f"alerts silenced until {expiry}" if duration else "alerts resumed",
         "actor": whoami(),
         "reason": reason,
     }
-    with control(platform, "tondo alerts silence") as commands:
-        commands.ask("note", audit_entry)
+    with control(platform, "tondo alerts silence") as control_service:
+        control_service.ask("note", audit_entry)
     return expiry

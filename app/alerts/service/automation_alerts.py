@@ -32,33 +32,35 @@ class _TrainingFailure(NamedTuple):
 
 def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
     """Yields an alert for each failed automatic run, until the family trains successfully."""
-    triggers = {each.resource.address: each for each in catalog.list("Rule", "Schedule")}
+    triggers = {entry.resource.address: entry for entry in catalog.list("Rule", "Schedule")}
     if not triggers:
         return
     failures = [*_failed_runs(catalog, triggers), *_failed_starts(triggers)]
     failures.sort(key=lambda failure: failure.at)
-    latest = {(each.starter.resource.address, each.family): each for each in failures}
-    by_resource: dict[str, list[_TrainingFailure]] = {}
-    for failure in latest.values():
+    latest_failures = {(entry.starter.resource.address, entry.family): entry for entry in failures}
+    failures_by_resource: dict[str, list[_TrainingFailure]] = {}
+    for failure in latest_failures.values():
         family = catalog.find("ModelFamily", failure.family)
         if family is not None and not _has_recovered(catalog, failure):
             # The alert must be in the model's project, which may differ from the rule's.
             is_same_project = family.resource.project == failure.starter.resource.project
             subject = failure.starter if is_same_project else family
-            by_resource.setdefault(subject.resource.address, []).append(failure)
+            failures_by_resource.setdefault(subject.resource.address, []).append(failure)
     for schedule in triggers.values():
-        is_training = schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
-        finding = _start_failure(schedule, "training", now) if is_training else None
-        if finding is not None and finding.resource not in by_resource:
-            yield finding
-    for address, (first, *others) in by_resource.items():
-        other_families = sorted({each.family for each in others} - {first.family})
-        text = (
-            f"{first.text} (also failed: {', '.join(other_families)})"
-            if other_families
-            else first.text
+        is_training_schedule = (
+            schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
         )
-        yield Alert(address, "training", text, first.hint)
+        finding = _start_failure(schedule, "training", now) if is_training_schedule else None
+        if finding is not None and finding.resource not in failures_by_resource:
+            yield finding
+    for address, (first_failure, *other_failures) in failures_by_resource.items():
+        other_families = sorted({entry.family for entry in other_failures} - {first_failure.family})
+        text = (
+            f"{first_failure.text} (also failed: {', '.join(other_families)})"
+            if other_families
+            else first_failure.text
+        )
+        yield Alert(address, "training", text, first_failure.hint)
 
 
 def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:

@@ -88,35 +88,48 @@ class AlertStore:
 
         With ``deliver``, receivers are notified when an alert opens, changes cause or is resolved.
         """
-        current = {(alert.resource, str(alert.kind), alert.version): alert for alert in alerts}
+        firing_alerts = {
+            (alert.resource, str(alert.kind), alert.version): alert for alert in alerts
+        }
         with transaction(self.path, _SCHEMA) as db:
-            records = (each for each in _select_alerts(db, "ORDER BY id") if each.kind in kinds)
-            last = {(each.resource, each.kind, each.version): each for each in records}
-            for key, alert in current.items():
-                existing = last.get(key)
-                if existing is None or (
-                    existing.ended is not None and existing.ended + alert.pause <= now
+            records = (
+                record for record in _select_alerts(db, "ORDER BY id") if record.kind in kinds
+            )
+            latest_records = {
+                (record.resource, record.kind, record.version): record for record in records
+            }
+            for key, alert in firing_alerts.items():
+                stored_alert = latest_records.get(key)
+                if stored_alert is None or (
+                    stored_alert.ended is not None and stored_alert.ended + alert.pause <= now
                 ):
-                    id = _insert(db, alert, now, ended=None, due=now if deliver else None)
-                    _record_cause(db, id, alert, default_cause=None)
+                    alert_id = _insert(
+                        db, alert, now, ended_at=None, due_at=now if deliver else None
+                    )
+                    _record_cause(db, alert_id, alert, default_cause=None)
                     continue
                 # It may never have been delivered: silenced while it lasted, or no webhook yet.
-                is_new = _record_cause(
-                    db, existing.id, alert, default_cause=None if existing.is_missed else ""
+                has_new_cause = _record_cause(
+                    db, stored_alert.id, alert, default_cause=None if stored_alert.is_missed else ""
                 )
-                due = now if deliver and (existing.is_missed or is_new) else existing.due
+                due_at = (
+                    now
+                    if deliver and (stored_alert.is_missed or has_new_cause)
+                    else stored_alert.due
+                )
                 query = "UPDATE alerts SET text = ?, hint = ?, ended = NULL, due = ? WHERE id = ?"
-                db.execute(query, (alert.text, alert.hint, due, existing.id))
-            silenced = _active_silences(db, now)
-            for key in last.keys() - current.keys():
-                if last[key].ended is None:
+                db.execute(query, (alert.text, alert.hint, due_at, stored_alert.id))
+            silences = _active_silences(db, now)
+            for key in latest_records.keys() - firing_alerts.keys():
+                if latest_records[key].ended is None:
                     # An alert that ended while silenced is not delivered.
-                    ended = (now, key[0] in silenced, last[key].id)
+                    resolve_params = (now, key[0] in silences, latest_records[key].id)
                     db.execute(
-                        "UPDATE alerts SET ended = ?, due = iif(?, NULL, due) WHERE id = ?", ended
+                        "UPDATE alerts SET ended = ?, due = iif(?, NULL, due) WHERE id = ?",
+                        resolve_params,
                     )
             if deliver:
-                _schedule_resolutions(db, kinds, silenced, now)
+                _schedule_resolutions(db, kinds, silences, now)
             db.execute("DELETE FROM alerts WHERE ended < ?", (now - _RETENTION,))
             db.execute("DELETE FROM told WHERE id NOT IN (SELECT id FROM alerts)")
 
@@ -126,25 +139,27 @@ class AlertStore:
         with transaction(self.path, _SCHEMA) as db:
             query = "SELECT 1 FROM alerts WHERE (resource, kind, version) = (?, ?, ?)"
             if db.execute(query, key).fetchone() is None:
-                due = now if deliver and alert.resource not in _active_silences(db, now) else None
-                _insert(db, alert, now, ended=now, due=due)
+                due_at = (
+                    now if deliver and alert.resource not in _active_silences(db, now) else None
+                )
+                _insert(db, alert, now, ended_at=now, due_at=due_at)
 
     def position(self) -> int:
         """Returns the id of the latest alert, or 0 if the store is empty."""
         with transaction(self.path, _SCHEMA) as db:
             return int(db.execute("SELECT max(id) FROM alerts").fetchone()[0] or 0)
 
-    def after(self, id: int, limit: int) -> list[StoredAlert]:
+    def after(self, after_id: int, limit: int) -> list[StoredAlert]:
         """Returns up to ``limit`` alerts after the given id, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
-            return _select_alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
+            return _select_alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", after_id, limit)
 
     def due(self, now: int) -> list[StoredAlert]:
         """Returns the alerts that are due for delivery, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
-            silenced = _active_silences(db, now)
-            due = _select_alerts(db, "WHERE due <= ? ORDER BY id", now)
-            return [alert for alert in due if alert.resource not in silenced]
+            silences = _active_silences(db, now)
+            due_alerts = _select_alerts(db, "WHERE due <= ? ORDER BY id", now)
+            return [alert for alert in due_alerts if alert.resource not in silences]
 
     def mark_queued(self, alerts: Iterable[StoredAlert]) -> None:
         """Marks alerts as queued in the outbox."""
@@ -180,7 +195,9 @@ def _select_alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[St
     ]
 
 
-def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, default_cause: str | None) -> bool:
+def _record_cause(
+    db: sqlite3.Connection, alert_id: int, alert: Alert, default_cause: str | None
+) -> bool:
     """Stores an alert's cause, a fingerprint of its text that ignores numbers.
 
     Returns whether receivers need an update because they last saw a different cause or a
@@ -190,15 +207,15 @@ def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, default_cause: 
     notified, or "" if they were notified of this cause.
     """
     cause = " ".join(sorted(set(_WORD.findall(alert.text))))
-    row = db.execute("SELECT known, is_over FROM told WHERE id = ?", (id,)).fetchone()
-    latest, is_resolved = row or (cause if default_cause == "" else None, 0)
-    values = (id, cause, alert.pause, latest, is_resolved)
+    row = db.execute("SELECT known, is_over FROM told WHERE id = ?", (alert_id,)).fetchone()
+    previous_cause, is_resolved = row or (cause if default_cause == "" else None, 0)
+    values = (alert_id, cause, alert.pause, previous_cause, is_resolved)
     db.execute("INSERT OR REPLACE INTO told VALUES (?, ?, ?, ?, ?)", values)
-    return latest is not None and bool(latest != cause or is_resolved)
+    return previous_cause is not None and bool(previous_cause != cause or is_resolved)
 
 
 def _schedule_resolutions(
-    db: sqlite3.Connection, kinds: Collection[str], silenced: Collection[str], now: int
+    db: sqlite3.Connection, kinds: Collection[str], silenced_resources: Collection[str], now: int
 ) -> None:
     """Schedules "resolved" notifications for alerts that receivers already know about.
 
@@ -210,18 +227,23 @@ def _schedule_resolutions(
         " WHERE ended + iif(tries > 1, pause, 0) <= ?"
         " AND due IS NULL AND known IS NOT NULL AND NOT is_over"
     )
-    for id, resource, kind in db.execute(query, (now,)).fetchall():
-        if kind in kinds and resource not in silenced:
-            db.execute("UPDATE alerts SET due = ? WHERE id = ?", (now, id))
+    for alert_id, resource, kind in db.execute(query, (now,)).fetchall():
+        if kind in kinds and resource not in silenced_resources:
+            db.execute("UPDATE alerts SET due = ? WHERE id = ?", (now, alert_id))
 
 
 def _insert(
-    db: sqlite3.Connection, alert: Alert, since: int, *, ended: int | None, due: int | None
+    db: sqlite3.Connection,
+    alert: Alert,
+    started_at: int,
+    *,
+    ended_at: int | None,
+    due_at: int | None,
 ) -> int:
     values = (alert.resource, alert.kind, alert.version, alert.text, alert.hint)
     fields = "resource, kind, version, text, hint, since, ended, due"
     query = f"INSERT INTO alerts ({fields}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
-    return int(db.execute(query, (*values, since, ended, due)).lastrowid or 0)
+    return int(db.execute(query, (*values, started_at, ended_at, due_at)).lastrowid or 0)
 
 
 def _active_silences(db: sqlite3.Connection, now: int) -> dict[str, Silence]:

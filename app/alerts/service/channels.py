@@ -89,8 +89,10 @@ def send_to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
 
 def send_to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
     """Posts alerts to Alertmanager in a single request."""
-    api = url._replace(path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts")
-    _post(api, [_alertmanager_payload(alert) for alert in alerts])
+    api_url = url._replace(
+        path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts"
+    )
+    _post(api_url, [_alertmanager_payload(alert) for alert in alerts])
 
 
 def _alertmanager_payload(alert: AlertMessage) -> dict[str, Any]:
@@ -111,15 +113,15 @@ def _alertmanager_payload(alert: AlertMessage) -> dict[str, Any]:
 
 def send_email(url: SplitResult, alert: AlertMessage) -> None:
     """Emails the alert using ``?from=…&to=…``. A password is sent only over verified TLS."""
-    host, port, context = url.hostname or "", url.port or 0, ssl.create_default_context()
+    host, port, ssl_context = url.hostname or "", url.port or 0, ssl.create_default_context()
     if url.scheme == "smtps":
-        server: SMTP = SMTP_SSL(host, port, timeout=_TIMEOUT_S, context=context)
+        server: SMTP = SMTP_SSL(host, port, timeout=_TIMEOUT_S, context=ssl_context)
     else:
         server = SMTP(host, port, timeout=_TIMEOUT_S)
     with server:
         server.ehlo_or_helo_if_needed()
         if url.scheme == "smtp" and server.has_extn("starttls"):
-            server.starttls(context=context)
+            server.starttls(context=ssl_context)
         elif url.scheme == "smtp" and url.username:
             raise DeliveryError(
                 "the server does not offer STARTTLS, so the password was not sent; "
@@ -127,12 +129,12 @@ def send_email(url: SplitResult, alert: AlertMessage) -> None:
             )
         if url.username:
             server.login(unquote(url.username), unquote(url.password or ""))
-        refused = server.send_message(_build_email(parse_query_params(url), alert))
-    if refused:
+        rejected_recipients = server.send_message(_build_email(parse_query_params(url), alert))
+    if rejected_recipients:
         # The other recipients have the mail, and would get it again with every retry.
-        is_final = all(code >= 500 for code, _ in refused.values())
-        error = Rejected if is_final else PartlyDelivered
-        raise error(f"the mail server refused {', '.join(refused)}")
+        is_permanent = all(code >= 500 for code, _ in rejected_recipients.values())
+        error = Rejected if is_permanent else PartlyDelivered
+        raise error(f"the mail server refused {', '.join(rejected_recipients)}")
 
 
 def _build_email(addresses: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:

@@ -86,7 +86,7 @@ def read_checks(path: Path) -> tuple[int | None, list[CheckGap]]:
     """Returns the time of the last check run (UTC µs) and the open coverage gaps."""
     try:
         data = orjson.loads(path.read_bytes())
-        return data["at"], [CheckGap(**each) for each in data["gaps"]]
+        return data["at"], [CheckGap(**gap) for gap in data["gaps"]]
     except (FileNotFoundError, ValueError, KeyError, TypeError):  # truncated by a power failure
         return None, []
 
@@ -94,8 +94,8 @@ def read_checks(path: Path) -> tuple[int | None, list[CheckGap]]:
 class CheckLedger:
     """Tracks inconclusive alert checks, and persists their state across restarts."""
 
-    def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
-        self._path, self._exists = path, exists
+    def __init__(self, path: Path, resource_exists: Callable[[str], bool]) -> None:
+        self._path, self._exists = path, resource_exists
         self._at, gaps = read_checks(path)
         self._gaps: dict[str, dict[str, CheckGap]] = {}
         for gap in gaps:
@@ -103,19 +103,19 @@ class CheckLedger:
         self._updated: dict[str, int] = {}
         self._is_changed = False
 
-    def update(self, check: str, unknowns: Iterable[Unknown], now: int) -> None:
+    def update(self, check: str, inconclusive_findings: Iterable[Unknown], now: int) -> None:
         """Records the resources for which a check currently has no result."""
         elapsed = max(now - self._updated.get(check, now), 0)
         self._updated[check] = now
         old_gaps, reasons = (
             self._gaps.get(check, {}),
-            {u.resource: u.why for u in unknowns if u.why},
+            {finding.resource: finding.why for finding in inconclusive_findings if finding.why},
         )
         # If the whole check failed, carry the per-resource gaps over unchanged.
-        carried_over = old_gaps if "" in reasons else {}
+        retained_gaps = old_gaps if "" in reasons else {}
         gaps = {
             address: gap
-            for address, gap in carried_over.items()
+            for address, gap in retained_gaps.items()
             if address and self._exists(address)
         }
         for address, reason in reasons.items():
@@ -133,11 +133,11 @@ class CheckLedger:
 
     def alerts(self) -> Iterator[Alert]:
         """Yields an alert for each resource whose checks keep failing."""
-        overdue: dict[str, list[CheckGap]] = {}
+        overdue_gaps: dict[str, list[CheckGap]] = {}
         for gap in self._all_gaps():
             if gap.is_overdue:
-                overdue.setdefault(gap.subject, []).append(gap)
-        for address, gaps in overdue.items():
+                overdue_gaps.setdefault(gap.subject, []).append(gap)
+        for address, gaps in overdue_gaps.items():
             yield Alert(address, "check", "; ".join(gap.text for gap in gaps), gaps[0].hint)
 
     def save(self, checked_at: int | None = None) -> None:

@@ -25,9 +25,10 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
     """Yields an alert for each feature service whose served and recomputed values differ."""
     with platform.catalog() as catalog:
         services = catalog.resources("FeatureService")
-        families = services_by_family(catalog.resources("ModelFamily"))
+        family_services = services_by_family(catalog.resources("ModelFamily"))
         deployed_services = {
-            families.get(each.spec["family"]) for each in catalog.resources("Deployment")
+            family_services.get(deployment.spec["family"])
+            for deployment in catalog.resources("Deployment")
         }
     for service in services:
         try:
@@ -54,14 +55,16 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
 
     Batch sources are checked only if the project sets a freshness SLO.
     """
-    sources = _freshness_slos(platform)
-    if not sources:
+    freshness_slos = _freshness_slos(platform)
+    if not freshness_slos:
         return
     with platform.catalog() as catalog:
-        owners = {each.name: each.project for each in catalog.resources("Source")}
+        source_projects = {
+            resource.name: resource.project for resource in catalog.resources("Source")
+        }
     lake, now = platform.lake(), platform.clock.now()
     tables = frozenset(lake.tables())
-    for source, max_age, project in sources:
+    for source, max_age, project in freshness_slos:
         address, has_table = (
             f"Source/{source.name}",
             source.at is not None or source.table in tables,
@@ -73,7 +76,7 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
             yield failure_of(error, address)
             continue
         # The owner of a shared source may have no access to the project that reads it.
-        is_same_project = project == owners.get(source.name)
+        is_same_project = project == source_projects.get(source.name)
         consumer = project if is_same_project else "a downstream project"
         text = f"no events for more than {duration(max_age)} (freshness SLO of {consumer})"
         command = f"slo {project}".strip() if is_same_project else f"describe {address}"
@@ -87,15 +90,19 @@ def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
         services = services_by_family(catalog.resources("ModelFamily"))
     projects = project_specs(resources)
     consumers = {
-        (projects[each.project].slo.freshness, each.project, services.get(each.spec["family"], ""))
-        for each in served_models(resources).values()
+        (
+            projects[deployment.project].slo.freshness,
+            deployment.project,
+            services.get(deployment.spec["family"], ""),
+        )
+        for deployment in served_models(resources).values()
     }
     if not consumers:
         return []
-    library, strictest = platform.library(), dict[str, tuple[Source, int, str]]()
+    library, strictest_slos = platform.library(), dict[str, tuple[Source, int, str]]()
     for max_age, project, service in sorted(consumers):
         with suppress(DefinitionError, NotFound):  # it cannot be planned yet, so nothing reads it
             for source in (view.view.source for view in resolve(library, service).views):
                 if source.stream or max_age != _DEFAULT_FRESHNESS:
-                    strictest.setdefault(source.name, (source, max_age, project))
-    return list(strictest.values())
+                    strictest_slos.setdefault(source.name, (source, max_age, project))
+    return list(strictest_slos.values())

@@ -87,50 +87,55 @@ class AlertDispatcher:
 
     def _send_pending(self, receiver: Receiver) -> None:
         """Sends a receiver its pending messages in order."""
-        attempted: set[int] = set()
+        attempted_ids: set[int] = set()
         while messages := [
-            each for each in self._due_messages(receiver) if each.id not in attempted
+            due_message
+            for due_message in self._due_messages(receiver)
+            if due_message.id not in attempted_ids
         ]:
             for message in messages:
-                attempted.add(message.id)
+                attempted_ids.add(message.id)
                 self._send(receiver, message)
         if self._needs_resend(receiver):
             self._resend_open_alerts(receiver)
 
     def _due_messages(self, receiver: Receiver) -> list[OutboxMessage]:
         now = self._clock.now()
-        silenced = self._alert_store.silences(now)
+        silences = self._alert_store.silences(now)
         return [
             message
             for message in self._outbox.due(now)
-            if message.receiver == receiver.key and message.data["resource"] not in silenced
+            if message.receiver == receiver.key and message.data["resource"] not in silences
         ]
 
     def _send(self, receiver: Receiver, message: OutboxMessage) -> None:
-        problem, retry = "", False
+        problem, should_retry = "", False
         try:
             receiver.send(message.data)
         except Exception as error:
-            problem, retry = describe_failure(receiver, error), not isinstance(error, Rejected)
+            problem, should_retry = (
+                describe_failure(receiver, error),
+                not isinstance(error, Rejected),
+            )
             if isinstance(error, PartlyDelivered):
-                retry = message.tries < _PARTIAL_RETRIES
+                should_retry = message.tries < _PARTIAL_RETRIES
             _log.warning("an alert for %s was not delivered: %s", message.data["resource"], problem)
-        self._outbox.record(message, problem, self._clock.now(), retry=retry)
+        self._outbox.record(message, problem, self._clock.now(), retry=should_retry)
 
     def _needs_resend(self, receiver: Receiver) -> bool:
-        due = self._next_repeat.get(receiver.key, 0)
-        return receiver.repeat is not None and self._clock.now() >= due
+        resend_at = self._next_repeat.get(receiver.key, 0)
+        return receiver.repeat is not None and self._clock.now() >= resend_at
 
     def _resend_open_alerts(self, receiver: Receiver) -> None:
         """Resends open alerts, because Alertmanager does not persist them across restarts."""
         assert receiver.repeat is not None
         now = self._clock.now()
         self._next_repeat[receiver.key] = now + _RESEND_INTERVAL
-        alerts, silenced = self._alert_store.read(now)
+        alerts, silences = self._alert_store.read(now)
         open_alerts = [
             alert_payload(alert)
             for alert in alerts
-            if alert.ended is None and alert.is_delivered and alert.resource not in silenced
+            if alert.ended is None and alert.is_delivered and alert.resource not in silences
         ]
         try:
             if open_alerts:
@@ -165,25 +170,25 @@ def _public_id(alert: StoredAlert) -> str:
 
 
 def delivery_states(
-    home: Home, alerts: Iterable[StoredAlert], silenced: Mapping[str, Silence]
+    home: Home, alerts: Iterable[StoredAlert], silences: Mapping[str, Silence]
 ) -> dict[int, str]:
     """Returns a description of each alert's delivery state, by alert id."""
-    undelivered = defaultdict[str, list[OutboxMessage]](list)
+    unsent_messages = defaultdict[str, list[OutboxMessage]](list)
     for message in Outbox(home.outbox).undelivered():
-        undelivered[message.data["id"]].append(message)
+        unsent_messages[message.data["id"]].append(message)
     return {
         alert.id: _describe_delivery(
-            alert, undelivered[_public_id(alert)], silenced.get(alert.resource)
+            alert, unsent_messages[_public_id(alert)], silences.get(alert.resource)
         )
         for alert in alerts
     }
 
 
 def _describe_delivery(
-    alert: StoredAlert, undelivered: Sequence[OutboxMessage], silence: Silence | None
+    alert: StoredAlert, unsent_messages: Sequence[OutboxMessage], silence: Silence | None
 ) -> str:
-    problems = "; ".join(dict.fromkeys(each.problem for each in undelivered if each.problem))
-    if alert.due is None and all(message.due is None for message in undelivered):
+    problems = "; ".join(dict.fromkeys(entry.problem for entry in unsent_messages if entry.problem))
+    if alert.due is None and all(message.due is None for message in unsent_messages):
         if problems:
             return f"rejected: {problems}"
         return "delivered" if alert.is_delivered else "not delivered"
@@ -210,8 +215,14 @@ def send_test_alert(clock: Clock, settings: Settings) -> None:
     }
     resolution: AlertMessage = {**test_alert, "ended": format_time(now)}
     # Resolve even after a failure: some recipients may have the alert, or the reply was lost.
-    results = [(try_send(each, test_alert), try_send(each, resolution)) for each in receivers]
-    if problems := [first or second for first, second in results if first or second]:
+    results = [
+        (try_send(receiver, test_alert), try_send(receiver, resolution)) for receiver in receivers
+    ]
+    if problems := [
+        alert_error or resolution_error
+        for alert_error, resolution_error in results
+        if alert_error or resolution_error
+    ]:
         raise Unavailable(
             f"test alert not accepted by {'; '.join(problems)}", "Check the alert settings."
         )

@@ -18,7 +18,7 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
     """Yields an alert for each source that violates its expectations."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
-    sources = [(each, each.definition) for each in resources]
+    sources = [(entry, entry.definition) for entry in resources]
     monitored_sources = [
         (r, s) for r, s in sources if isinstance(s, Source) and s.expect is not None
     ]
@@ -32,31 +32,33 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
             yield failure_of(error, resource.address)
             continue
         if problems:
-            owner = f" ({source.owner})" if source.owner else ""
+            owner_note = f" ({source.owner})" if source.owner else ""
             hint = f"See table {dead_letter_name(source)} for the rejected rows and their errors."
             hint += f" To see when rows arrived: tondo lake history {source.table}"
-            yield Alert(resource.address, "data", f"{'; '.join(problems)}{owner}", hint)
+            yield Alert(resource.address, "data", f"{'; '.join(problems)}{owner_note}", hint)
 
 
 def _find_violations(lake: Lake, source: Source, now: int) -> Iterator[str]:
-    expect = source.expect
+    expectations = source.expect
     snapshots = _snapshots(lake, source.table)
-    if not isinstance(expect, Expect) or not snapshots:
+    if not isinstance(expectations, Expect) or not snapshots:
         return
-    new_rows, invalid = (
+    new_rows, invalid_rows = (
         _count_new_rows(snapshots, now),
         _count_new_rows(_snapshots(lake, dead_letter_name(source)), now),
     )
-    total = new_rows if expect.keep else new_rows + invalid
-    if invalid > expect.most * total:
-        yield f"{invalid:,} of {total:,} rows in the last day violated expectations"
-    if expect.daily is not None and snapshots[0].at <= now - DAY:
-        low, high = expect.daily
-        if not low <= new_rows <= high:
-            yield f"{new_rows:,} rows arrived in the last day, expected {low:,} to {high:,}"
+    total = new_rows if expectations.keep else new_rows + invalid_rows
+    if invalid_rows > expectations.most * total:
+        yield f"{invalid_rows:,} of {total:,} rows in the last day violated expectations"
+    if expectations.daily is not None and snapshots[0].at <= now - DAY:
+        min_rows, max_rows = expectations.daily
+        if not min_rows <= new_rows <= max_rows:
+            yield (
+                f"{new_rows:,} rows arrived in the last day, expected {min_rows:,} to {max_rows:,}"
+            )
     last_arrival = _last_arrival(snapshots)
-    if expect.fresh is not None and now - last_arrival > expect.fresh:
-        yield f"no rows have arrived for more than {duration(expect.fresh)}"
+    if expectations.fresh is not None and now - last_arrival > expectations.fresh:
+        yield f"no rows have arrived for more than {duration(expectations.fresh)}"
 
 
 def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
@@ -73,7 +75,9 @@ def _count_new_rows(snapshots: Sequence[Snapshot], now: int) -> int:
 
 def _last_arrival(snapshots: Sequence[Snapshot]) -> int:
     """Returns when rows last arrived (UTC µs)."""
-    for earlier, later in zip(reversed(snapshots[:-1]), reversed(snapshots[1:]), strict=True):
-        if later.rows > earlier.rows:
-            return later.at
+    for previous_snapshot, snapshot in zip(
+        reversed(snapshots[:-1]), reversed(snapshots[1:]), strict=True
+    ):
+        if snapshot.rows > previous_snapshot.rows:
+            return snapshot.at
     return snapshots[0].at

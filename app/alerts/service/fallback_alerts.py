@@ -37,8 +37,8 @@ class _ResponseCounts:
         if self.total < _MIN_REQUESTS:
             return
         text = f"the fallback served {self.fallbacks:,} of the last {self.total:,} requests"
-        is_frequent = self.fallbacks > _MAX_FALLBACK_RATE * self.total
-        self.problem = f"{text} ({self.reason})" if is_frequent else ""
+        exceeds_threshold = self.fallbacks > _MAX_FALLBACK_RATE * self.total
+        self.problem = f"{text} ({self.reason})" if exceeds_threshold else ""
         self.total = self.fallbacks = 0
 
 
@@ -52,7 +52,9 @@ class FallbackCheck:
     def __call__(self) -> Iterator[Finding]:
         """Polls the replicas. A model without enough new requests keeps its last result."""
         with self._platform.catalog() as catalog:
-            deployments = [each for each in catalog.resources("Deployment") if _has_fallback(each)]
+            deployments = [
+                resource for resource in catalog.resources("Deployment") if _has_fallback(resource)
+            ]
         models = served_models(deployments)
         self._response_counts = {
             model: self._response_counts.get(model, _ResponseCounts()) for model in models
@@ -67,12 +69,15 @@ class FallbackCheck:
                 hint = f"Run: tondo why {address}"
                 yield Alert(address, "fallback", usage.problem, hint, pause=PAUSES["fallback"])
 
-    def _add_counts(self, replicas: Iterable[FallbackUse]) -> None:
-        for counts in replicas:
+    def _add_counts(self, replica_counts: Iterable[FallbackUse]) -> None:
+        for counts in replica_counts:
             for model in counts.keys() & self._response_counts.keys():
-                usage, (primary, fallbacks, reason) = self._response_counts[model], counts[model]
-                usage.total += primary + fallbacks
-                usage.fallbacks += fallbacks
+                usage, (primary_count, fallback_count, reason) = (
+                    self._response_counts[model],
+                    counts[model],
+                )
+                usage.total += primary_count + fallback_count
+                usage.fallbacks += fallback_count
                 usage.reason = reason or usage.reason
 
 

@@ -99,8 +99,10 @@ class OutageDetector:
     def _check_disk(self) -> str:
         """Returns a warning if disk space is low, or "" otherwise."""
         root = self.platform.home.root
-        is_low = shutil.disk_usage(root).free < MIN_FREE_BYTES
-        return f"less than {MIN_FREE_BYTES / 2**30:g} GiB are free in {root}" if is_low else ""
+        is_space_low = shutil.disk_usage(root).free < MIN_FREE_BYTES
+        return (
+            f"less than {MIN_FREE_BYTES / 2**30:g} GiB are free in {root}" if is_space_low else ""
+        )
 
     def _check_store(self) -> str:
         """Returns the online store's error, if any. An embedded store needs no check."""
@@ -114,10 +116,10 @@ class OutageDetector:
 
     def _check_streams(self) -> Mapping[str, str | Unknown]:
         """Returns the problem with each stalled stream, by stream name."""
-        names, running = self._desired_workers(), frozenset(running_workers())
-        health, now = worker_health(running.intersection(names)), self.platform.clock.now()
+        names, running_names = self._desired_workers(), frozenset(running_workers())
+        health, now = worker_health(running_names.intersection(names)), self.platform.clock.now()
         # A worker that was stopped, for example to move to another node, counts as new again.
-        self._responsive = (self._responsive & running) | health.keys()
+        self._responsive = (self._responsive & running_names) | health.keys()
         self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
         problems = {
             name: problem
@@ -126,21 +128,21 @@ class OutageDetector:
                 problem := f"{status.get('topic', {}).get('alert', '')} {status['failing']}".strip()
             )
         }
-        streams: dict[str, str | Unknown] = {
+        stream_problems: dict[str, str | Unknown] = {
             name.split(":")[2]: Unknown()
             for name, status in health.items()
             if status.get("is_starting")
         }
-        for name, since in self._silent_since.items():
-            if now - since <= (
+        for name, unresponsive_since in self._silent_since.items():
+            if now - unresponsive_since <= (
                 _WORKER_TIMEOUT if name in self._responsive else _WORKER_STARTUP_GRACE
             ):
-                streams[name.split(":")[2]] = Unknown(why=NO_RESULT_YET)
+                stream_problems[name.split(":")[2]] = Unknown(why=NO_RESULT_YET)
             else:
-                problems[name] = "is not responding" if name in running else "is not running"
+                problems[name] = "is not responding" if name in running_names else "is not running"
         for name, reason in sorted(problems.items()):
-            streams[name.split(":")[2]] = f"{name}: {reason.splitlines()[0]}"
-        return streams
+            stream_problems[name.split(":")[2]] = f"{name}: {reason.splitlines()[0]}"
+        return stream_problems
 
     def _desired_workers(self) -> list[str]:
         """Returns the expected stream worker names, cached per catalog revision."""

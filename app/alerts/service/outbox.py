@@ -66,14 +66,14 @@ class Outbox:
             for alert in alerts:
                 for receiver in receivers:
                     condition = "alert = ? AND receiver = ? ORDER BY id DESC LIMIT 1"
-                    last = _select(db, condition, alert["id"], receiver)
-                    if last and (only_new or last[0].data == alert):
+                    latest_messages = _select(db, condition, alert["id"], receiver)
+                    if latest_messages and (only_new or latest_messages[0].data == alert):
                         continue
-                    if not last and "ended" in alert and not alert.get("notice"):
+                    if not latest_messages and "ended" in alert and not alert.get("notice"):
                         # On-call tools ignore a resolution unless they saw the alert fire.
-                        opening = alert.copy()
-                        del opening["ended"]
-                        _insert(db, receiver, opening, now)
+                        firing_alert = alert.copy()
+                        del firing_alert["ended"]
+                        _insert(db, receiver, firing_alert, now)
                     _insert(db, receiver, alert, now)
 
     def due(self, now: int) -> list[OutboxMessage]:
@@ -104,14 +104,19 @@ class Outbox:
     def keep_only(self, alert_ids: Collection[str]) -> None:
         """Deletes the messages for all alerts that are not in ``alert_ids``."""
         with transaction(self.path, _SCHEMA) as db:
-            stored = {id for (id,) in db.execute("SELECT DISTINCT alert FROM messages")}
-            expired = ([id] for id in stored.difference(alert_ids))
-            db.executemany("DELETE FROM messages WHERE alert = ?", expired)
+            stored_ids = {
+                alert_id for (alert_id,) in db.execute("SELECT DISTINCT alert FROM messages")
+            }
+            expired_ids = ([alert_id] for alert_id in stored_ids.difference(alert_ids))
+            db.executemany("DELETE FROM messages WHERE alert = ?", expired_ids)
 
 
 def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[OutboxMessage]:
     rows = db.execute(f"SELECT {_COLUMNS} FROM messages WHERE {condition}", values)
-    return [OutboxMessage(id, key, orjson.loads(data), *rest) for id, key, data, *rest in rows]
+    return [
+        OutboxMessage(message_id, key, orjson.loads(data), *rest)
+        for message_id, key, data, *rest in rows
+    ]
 
 
 def _insert(db: sqlite3.Connection, receiver: str, alert: AlertMessage, now: int) -> None:

@@ -27,10 +27,10 @@ def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
         e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGE_ACTIONS
     ]
     if alert["ended"] is not None:
-        ended = _parse_timestamp_us(alert["ended"])
-        changes[1:] = [event for event in changes[1:] if event.at < ended]
+        ended_at = _parse_timestamp_us(alert["ended"])
+        changes[1:] = [event for event in changes[1:] if event.at < ended_at]
     return [name if kind == "Project" else event.data.get("project", "") for event in changes]
 
 
-def _parse_timestamp_us(time: str) -> int:
-    return (datetime.fromisoformat(time) - _EPOCH) // timedelta(microseconds=1)
+def _parse_timestamp_us(timestamp: str) -> int:
+    return (datetime.fromisoformat(timestamp) - _EPOCH) // timedelta(microseconds=1)

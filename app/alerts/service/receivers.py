@@ -85,15 +85,17 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     except (OSError, UnicodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "the file is not UTF-8 text"
         return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {reason}")]
-    by_line = {
-        number: _create_receiver(address, f"{file}, line {number}", settings)
-        for number, line in enumerate(lines, 1)
+    receivers_by_line = {
+        line_number: _create_receiver(address, f"{file}, line {line_number}", settings)
+        for line_number, line in enumerate(lines, 1)
         if (address := f" {line.expandtabs()}".partition(" #")[0].strip())
     }
-    names = Counter(receiver.name for receiver in by_line.values())
+    name_counts = Counter(receiver.name for receiver in receivers_by_line.values())
     return [
-        replace(each, name=f"{each.name} (line {number})") if names[each.name] > 1 else each
-        for number, each in by_line.items()
+        replace(entry, name=f"{entry.name} (line {line_number})")
+        if name_counts[entry.name] > 1
+        else entry
+        for line_number, entry in receivers_by_line.items()
     ]
 
 
@@ -103,10 +105,10 @@ def _create_receiver(address: str, origin: str, settings: AlertSettings) -> Rece
         kind, url = _parse_address(address)
     except ValueError:
         return _invalid_receiver(key, f"{origin} is not a valid alert receiver URL")
-    if missing := [
+    if missing_names := [
         n for n in _REQUIRED_PARAMS.get(kind, ()) if n not in channels.parse_query_params(url)
     ]:
-        missing_params = "&".join(f"{name}=…" for name in missing)
+        missing_params = "&".join(f"{name}=…" for name in missing_names)
         return _invalid_receiver(key, f"{origin} needs {missing_params} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"
     if not kind:
@@ -122,8 +124,8 @@ def _parse_address(address: str) -> tuple[str, SplitResult]:
     """Splits ``slack+https://…`` into the kind and the URL. Raises ValueError."""
     url = urlsplit(address)
     kind, _, scheme = url.scheme.rpartition("+")
-    is_known = scheme in _SCHEMES.get(kind, ())
-    if not is_known or not url.hostname or url.port == 0:  # reading a bad port raises too
+    is_supported = scheme in _SCHEMES.get(kind, ())
+    if not is_supported or not url.hostname or url.port == 0:  # reading a bad port raises too
         raise ValueError(kind)
     return kind, url._replace(scheme=scheme)
 

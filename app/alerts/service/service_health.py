@@ -17,21 +17,25 @@ class ServiceCheck:
     """Detects optional services that were started but are no longer running."""
 
     def __init__(
-        self, platform: Platform, running: Callable[[], Collection[Service]] = running_services
+        self, platform: Platform, list_running: Callable[[], Collection[Service]] = running_services
     ) -> None:
-        self._platform, self._running = platform, running
+        self._platform, self._running = platform, list_running
         self._down_since: dict[Service, int] = {}
 
     def __call__(self) -> str | Unknown:
         """Describes the services that are down. Returns ``Unknown`` while one may be starting."""
-        now, started = self._platform.clock.now(), started_services(self._platform.home)
-        running = self._running() if started else ()
+        now, expected_services = self._platform.clock.now(), started_services(self._platform.home)
+        live_services = self._running() if expected_services else ()
         self._down_since = {
             service: self._down_since.get(service, now)
-            for service in started
-            if service not in running
+            for service in expected_services
+            if service not in live_services
         }
-        overdue = [each for each, since in self._down_since.items() if now - since >= _GRACE_PERIOD]
-        if self._down_since and not overdue:
+        down_services = [
+            name
+            for name, down_since in self._down_since.items()
+            if now - down_since >= _GRACE_PERIOD
+        ]
+        if self._down_since and not down_services:
             return Unknown()
-        return "; ".join(f"the {service.title} is down" for service in overdue)
+        return "; ".join(f"the {service.title} is down" for service in down_services)

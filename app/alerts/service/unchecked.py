@@ -43,10 +43,14 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     if platform.cluster() is None:
         return [CoverageGap(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
     if checked_at is None or platform.clock.now() - checked_at > MAX_CHECK_AGE:
-        when = "yet" if checked_at is None else f"since {format_time(checked_at)}"
-        text = f"the control plane has not checked for alerts {when}"
+        time_clause = "yet" if checked_at is None else f"since {format_time(checked_at)}"
+        text = f"the control plane has not checked for alerts {time_clause}"
         return [CoverageGap(CHECKS, text, _STATUS_HINT, checked_at, is_public=True)]
-    return [CoverageGap(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
+    return [
+        CoverageGap(gap.subject, gap.text, gap.hint, gap.since)
+        for gap in gaps
+        if not gap.is_overdue
+    ]
 
 
 def unchecked_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:

@@ -12,25 +12,28 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.project_lookup import subject_project_lookup
 
 
-def visible_alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
+def visible_alerts(platform: Platform, caller: Identity) -> list[ListedAlert]:
     """Returns the alerts that a caller can view, preceded by any gaps in alert coverage."""
-    project_of, alerts = (
+    lookup_project, alerts = (
         subject_project_lookup(platform),
         list_alerts(platform.home, platform.clock),
     )
 
     def can_view(address: str) -> bool:
-        return who.may(Role.VIEWER, project_of(address))
+        return caller.may(Role.VIEWER, lookup_project(address))
 
     with platform.catalog() as catalog:
         former_owners = {row["id"]: former_projects(catalog, row) for row in alerts}
 
-    def projects(row: ListedAlert) -> list[str]:
-        return former_owners.get(row["id"]) or [project_of(row["resource"])]
+    def get_projects(row: ListedAlert) -> list[str]:
+        return former_owners.get(row["id"]) or [lookup_project(row["resource"])]
 
     rows = [
         *unchecked_rows(platform, can_view),
         *outage_rows(alerts, can_view),
-        *(row for row in alerts if all(who.may(Role.VIEWER, p) for p in projects(row))),
+        *(row for row in alerts if all(caller.may(Role.VIEWER, p) for p in get_projects(row))),
     ]
-    return [{**row, "hint": adapt_hint_to_role(who, row["hint"], projects(row)[0])} for row in rows]
+    return [
+        {**row, "hint": adapt_hint_to_role(caller, row["hint"], get_projects(row)[0])}
+        for row in rows
+    ]

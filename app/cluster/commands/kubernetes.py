@@ -24,16 +24,16 @@ def kubernetes(
     from tondo.app.installation.settings import load_settings
 
     settings = load_settings(config)
-    exported = export(settings, folder, image)
-    for path in exported.files:
+    result = export(settings, folder, image)
+    for path in result.files:
         say(str(path))
     secret_files = {"ray-token": "$HOME/.ray/auth_token"}
-    secret_files |= {name: shlex.quote(path) for name, path in exported.secrets.items()}
+    secret_files |= {name: shlex.quote(path) for name, path in result.secrets.items()}
     secret_flags = " ".join(f"--from-file={name}={path}" for name, path in secret_files.items())
     if settings.alerts.webhook_url:
         secret_flags += f' --from-literal={WEBHOOK}="${WEBHOOK}"'
     note(f"create the secret: kubectl create secret generic tondo {secret_flags}")
     redis = head_redis(settings)
     if redis is not None and redis.is_cache:
-        policy = "set its maxmemory-policy to noeviction"
-        note(f"the Ray head stores its state in {redis.address}: {policy}")
+        eviction_hint = "set its maxmemory-policy to noeviction"
+        note(f"the Ray head stores its state in {redis.address}: {eviction_hint}")

@@ -32,15 +32,15 @@ def up(
     from tondo.app.cluster.service.starting import up as bring_up
 
     use_config(config)
-    with progress("up") as advance:
-        summary = bring_up(platform(), address, advance)
+    with progress("up") as on_progress:
+        summary = bring_up(platform(), address, on_progress)
     say(summary)
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":
             note("open the console: tondo console")
-        variables = cluster.ray_cli_environment.items()
-        assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
+        env_vars = cluster.ray_cli_environment.items()
+        assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in env_vars)
         note(f"to use the Ray CLI, run: export {assignments}")
     if block:
         from tondo.app.cluster.service.down import await_stop
@@ -64,8 +64,8 @@ def restart(
     from tondo.app.cluster.service.starting import restart as renew
 
     use_config(config)
-    with progress("restart") as advance:
-        summary = renew(platform(), advance)
+    with progress("restart") as on_progress:
+        summary = renew(platform(), on_progress)
     say(summary)
 
 
@@ -73,8 +73,8 @@ def down() -> None:
     """Stop everything that `tondo up` started."""
     from tondo.app.cluster.service.down import down as take_down
 
-    with progress("down") as advance:
-        summary = take_down(platform(), advance)
+    with progress("down") as on_progress:
+        summary = take_down(platform(), on_progress)
     say(summary)
 
 

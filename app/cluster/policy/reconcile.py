@@ -159,23 +159,27 @@ def reconcile(
 
     Actions are safe to lose or repeat: the next call returns whatever is still outstanding.
     """
-    deployments = sorted(desired.deployments, key=lambda each: each.name)
-    owners = {each.model: each.name for each in reversed(deployments)}  # the first by name wins
+    deployments = sorted(desired.deployments, key=lambda entry: entry.name)
+    owners = {entry.model: entry.name for entry in reversed(deployments)}  # the first by name wins
     states: dict[str, RolloutProgress] = {}
     for deployment in desired.deployments:
         target = observed.targets.get(deployment.name, f"{deployment.family} has no version yet")
         owner = owners[deployment.model]
         if owner != deployment.name:
             target = f"deployment {owner} already uses the model name {deployment.model}"
-        before = observed.progress.get(deployment.name, RolloutProgress())
-        after = advance(deployment, before, target, observed.replicas, now, staging_timeout)
-        outage = describe_outage(deployment.model, after, observed.replicas)
-        states[deployment.name] = after if outage == after.outage else replace(after, outage=outage)
+        old_progress = observed.progress.get(deployment.name, RolloutProgress())
+        new_progress = advance(
+            deployment, old_progress, target, observed.replicas, now, staging_timeout
+        )
+        outage = describe_outage(deployment.model, new_progress, observed.replicas)
+        states[deployment.name] = (
+            new_progress if outage == new_progress.outage else replace(new_progress, outage=outage)
+        )
         if owner != deployment.name:
             hint = f"Use a different model name, or run: tondo delete Deployment/{deployment.name}"
             states[deployment.name] = replace(states[deployment.name], hint=hint)
     served_models = _models_to_serve(desired, states)
-    dedicated_models = desired.own & {each.model for each in served_models}
+    dedicated_models = desired.own & {entry.model for entry in served_models}
     if observed.own is not None:
         for deployment in desired.deployments:
             placement = describe_placement(
@@ -189,7 +193,7 @@ def reconcile(
         *_dedicated_replica_actions(
             dedicated_models,
             observed.own,
-            {each.model: each.needs for each in reversed(deployments)},
+            {entry.model: entry.needs for entry in reversed(deployments)},
         ),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
@@ -200,9 +204,9 @@ def _progress_actions(
     states: Mapping[str, RolloutProgress], observed: ObservedCluster
 ) -> Iterator[Action]:
     for name, progress in states.items():
-        before = observed.progress.get(name, RolloutProgress())
-        if before != progress:
-            yield Remember(name, progress, before)
+        old_progress = observed.progress.get(name, RolloutProgress())
+        if old_progress != progress:
+            yield Remember(name, progress, old_progress)
 
 
 def _validate_actions(
@@ -227,15 +231,15 @@ def _push_actions(
 
 
 def _dedicated_replica_actions(
-    desired: frozenset[str],
-    existing: Mapping[str, DedicatedAppStatus] | None,
-    needs: Mapping[str, ReplicaResources],
+    desired_models: frozenset[str],
+    app_statuses: Mapping[str, DedicatedAppStatus] | None,
+    requirements: Mapping[str, ReplicaResources],
 ) -> Iterator[Action]:
-    if existing is None:
+    if app_statuses is None:
         return
-    for model in sorted(desired | existing.keys()):
-        resources, replicas = needs.get(model, NO_RESOURCES), existing.get(model)
-        stage = next_stage(model in desired, replicas, resources)
+    for model in sorted(desired_models | app_statuses.keys()):
+        resources, replicas = requirements.get(model, NO_RESOURCES), app_statuses.get(model)
+        stage = next_stage(model in desired_models, replicas, resources)
         if stage is not None:
             # Running replicas keep their current resources until they stop.
             yield MoveOwn(model, stage, resources if replicas is None else replicas.needs)
@@ -245,14 +249,14 @@ def _models_to_serve(
     desired: DesiredCluster, states: Mapping[str, RolloutProgress]
 ) -> tuple[ServedModelVersion, ...]:
     versions_by_model: dict[str, tuple[ServedModelVersion, ...]] = {}
-    for deployment in sorted(desired.deployments, key=lambda each: each.name, reverse=True):
+    for deployment in sorted(desired.deployments, key=lambda entry: entry.name, reverse=True):
         experiment = desired.arms.get(deployment.model)
-        if served_model := _served_versions(deployment, states[deployment.name], experiment):
-            versions_by_model[deployment.model] = served_model
+        if served_versions := _served_versions(deployment, states[deployment.name], experiment):
+            versions_by_model[deployment.model] = served_versions
     return tuple(
-        served_model
+        served_versions
         for model in sorted(versions_by_model)
-        for served_model in versions_by_model[model]
+        for served_versions in versions_by_model[model]
     )
 
 
@@ -272,26 +276,26 @@ def _served_versions(
     )
     if current_version is None:
         return ()
-    current = ServedModelVersion(
+    current_model = ServedModelVersion(
         deployment.model, current_version.version, current_version.digest, tier
     )
     stage = None if new_version is None else stage_at(spec, progress.stage)
     if new_version is None or spec is None or stage is None:
         if experiment is None:
-            return (current,)
+            return (current_model,)
         split = replace(experiment.split, late_us=deployment.late_us)
         arms = (
             ServedModelVersion(name, v.version, v.digest, tier, label)
             for name, label, v in experiment.arms
         )
-        return replace(current, split=split), *arms
+        return replace(current_model, split=split), *arms
     name = serving_name(deployment.model, stage.arm)
     candidate = ServedModelVersion(name, new_version.version, new_version.digest, tier, stage.arm)
     if progress.phase == STAGING:
-        return current, candidate
+        return current_model, candidate
     salt = f"{deployment.name}:{new_version.version}"
     split = traffic_split(spec, stage, deployment.model, salt, deployment.late_us)
-    return replace(current, split=split), candidate
+    return replace(current_model, split=split), candidate
 
 
 def _is_out_of_sync(

@@ -47,21 +47,21 @@ def down(platform: Platform, report: ProgressCallback) -> str:
         flush_audit_log(platform, is_final=True)
 
 
-def _stop(platform: Platform, cluster: Cluster, report: ProgressCallback) -> str:
-    report("draining in-flight work", 0, _STEPS)
+def _stop(platform: Platform, cluster: Cluster, on_progress: ProgressCallback) -> str:
+    on_progress("draining in-flight work", 0, _STEPS)
     is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
     warnings = _drain(cluster, platform) if is_running else []
-    return "\n".join([_stop_or_detach(platform.home, cluster, report), *warnings])
+    return "\n".join([_stop_or_detach(platform.home, cluster, on_progress), *warnings])
 
 
-def _stop_or_detach(home: Home, cluster: Cluster, report: ProgressCallback) -> str:
+def _stop_or_detach(home: Home, cluster: Cluster, on_progress: ProgressCallback) -> str:
     """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
         home.cluster.unlink(missing_ok=True)
         return f"down: disconnected from the cluster at {cluster.address}; it is still running"
-    report("stopping Ray", 1, _STEPS)
+    on_progress("stopping Ray", 1, _STEPS)
     stopped_count = tear_down_cluster(home, cluster)
-    report("done", _STEPS, _STEPS)
+    on_progress("done", _STEPS, _STEPS)
     return (
         f"down: {stopped_count} processes stopped"
         if stopped_count

@@ -56,20 +56,20 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
 
     # Do not inherit another cluster's address.
     excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
-    home, training = platform.home, platform.settings.training
+    home, training_settings = platform.home, platform.settings.training
     secrets = save_provider_secrets(home.gateway, home.provider_secrets, os.environ)
-    excluded_secrets = secrets - set(training.variables.split(","))
+    excluded_secrets = secrets - set(training_settings.variables.split(","))
     inherited_variables = {
         name: value
         for name, value in os.environ.items()
         if not name.startswith(excluded_prefixes) and name not in excluded_secrets
     }
-    serving = platform.settings.serving
+    serving_settings = platform.settings.serving
     serve_variables = serve_environment(
         str(haproxy_folder(cluster_id)),
-        metrics_port=serving.haproxy_metrics_port,
-        stats_port=serving.haproxy_stats_port,
-        ports=(serving.first_replica_port, serving.last_replica_port),
+        metrics_port=serving_settings.haproxy_metrics_port,
+        stats_port=serving_settings.haproxy_stats_port,
+        ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
         fallback_ports=(free_port(), free_port()),
     )
     return {
@@ -104,9 +104,9 @@ def client_environment() -> dict[str, str]:
     only needs ``RAY_AUTH_MODE=token``.
     """
     names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
-    inherited = {name: os.environ[name] for name in names if name in os.environ}
-    mode = os.environ.get("RAY_AUTH_MODE", "token")
-    return {**LOOPBACK_ONLY, "RAY_AUTH_MODE": mode, **inherited}
+    inherited_variables = {name: os.environ[name] for name in names if name in os.environ}
+    auth_mode = os.environ.get("RAY_AUTH_MODE", "token")
+    return {**LOOPBACK_ONLY, "RAY_AUTH_MODE": auth_mode, **inherited_variables}
 
 
 def head_command(platform: Platform) -> list[str]:
@@ -160,35 +160,37 @@ def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
     return psutil.Process(process.pid)
 
 
-def is_starting(log: Path, cluster: Cluster) -> bool:
+def is_starting(log_path: Path, cluster: Cluster) -> bool:
     """Returns whether the head is still starting and has not yet timed out."""
     is_within_timeout = time.time() < cluster.started_at + _START_SECONDS
-    return is_within_timeout and log.exists() and not _is_up(log)
+    return is_within_timeout and log_path.exists() and not _is_up(log_path)
 
 
-def _is_up(log: Path) -> bool:
-    return _READY_MARKER in log.read_text(errors="replace")
+def _is_up(log_path: Path) -> bool:
+    return _READY_MARKER in log_path.read_text(errors="replace")
 
 
-def await_head(log: Path, cluster: Cluster) -> None:
+def await_head(log_path: Path, cluster: Cluster) -> None:
     """Waits until the Ray head is ready.
 
     Raises Unavailable if the process exits or startup times out.
     """
     deadline = time.monotonic() + _START_SECONDS
-    if not is_starting(log, cluster):
+    if not is_starting(log_path, cluster):
         return
-    while not _is_up(log):
+    while not _is_up(log_path):
         if not cluster.alive():
-            raise Unavailable(f"Ray did not start: {_last_line(log)}", f"See {log} for details.")
+            raise Unavailable(
+                f"Ray did not start: {_last_line(log_path)}", f"See {log_path} for details."
+            )
         if time.monotonic() > deadline:
             raise Unavailable(
                 f"Ray did not start within {_START_SECONDS:.0f} s",
-                f"Try again when this machine is less busy, or see {log} for details.",
+                f"Try again when this machine is less busy, or see {log_path} for details.",
             )
         time.sleep(_POLL_SECONDS)
 
 
-def _last_line(log: Path) -> str:
-    lines = log.read_text(errors="replace").strip().splitlines()
+def _last_line(log_path: Path) -> str:
+    lines = log_path.read_text(errors="replace").strip().splitlines()
     return lines[-1] if lines else "the process exited without output"

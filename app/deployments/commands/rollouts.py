@@ -81,17 +81,20 @@ def _format_status(data: RolloutStatus) -> str:
     if data["stages"]:
         rows = [
             [
-                _stage_label(s),
-                s["for"],
-                format_short_time(s["since"]),
-                format_short_time(s["until"]),
+                _stage_label(stage),
+                stage["for"],
+                format_short_time(stage["since"]),
+                format_short_time(stage["until"]),
             ]
-            for s in data["stages"]
+            for stage in data["stages"]
         ]
         lines += ["", *align_columns([["STAGE", "FOR", "SINCE", "UNTIL"], *rows])]
     if data["counts"]:
         names: Final = ("requests", "failed", "degraded", "late")
-        rows = [[arm, *(f"{c[name]:,}" for name in names)] for arm, c in data["counts"].items()]
+        rows = [
+            [arm, *(f"{arm_counts[name]:,}" for name in names)]
+            for arm, arm_counts in data["counts"].items()
+        ]
         lines += ["", *align_columns([["VERSION", *map(str.upper, names)], *rows])]
     return "\n".join(lines)
 

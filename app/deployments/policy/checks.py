@@ -27,10 +27,10 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
     deployments = deployed_models(resources)
     families = {r.name: r.spec for r in resources if r.kind == "ModelFamily"}
     services = services_by_family(resources)
-    outputs = {name: family.get("answer", "") for name, family in families.items()}
+    output_kinds = {name: family.get("answer", "") for name, family in families.items()}
     for model, (resource, spec) in deployments.items():
         fallback = spec.fallback.model
-        kind = outputs.get(spec.family, "")
+        kind = output_kinds.get(spec.family, "")
         if kind and spec.fallback.constant is not None:
             raise DefinitionError(
                 f"{resource.address} falls back to a constant, but {spec.family} returns {kind}",
@@ -48,18 +48,23 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
             hint = did_you_mean(fallback, [name for name in deployments if name != model], "models")
             raise DefinitionError(f"{prefix}, but no deployment serves that model", hint)
         fallback_spec = deployments[fallback][1]
-        other_kind = "embedding" if fallback_spec.part else outputs.get(fallback_spec.family, "")
-        if other_kind != kind:
+        fallback_kind = (
+            "embedding" if fallback_spec.part else output_kinds.get(fallback_spec.family, "")
+        )
+        if fallback_kind != kind:
             raise DefinitionError(
-                f"{prefix}, which returns {other_kind or 'a scalar'}, not {kind or 'a scalar'}",
+                f"{prefix}, which returns {fallback_kind or 'a scalar'}, not {kind or 'a scalar'}",
                 "Choose a fallback with the same output type.",
             )
         fields = request_fields(services, library, spec)
         fallback_fields = request_fields(services, library, fallback_spec)
-        extra = sorted(name for name, kind in fallback_fields.items() if fields.get(name) != kind)
-        if extra and fields:
+        extra_fields = sorted(
+            name for name, kind in fallback_fields.items() if fields.get(name) != kind
+        )
+        if extra_fields and fields:
             raise DefinitionError(
-                f"{prefix}, which needs request fields that {model!r} does not: {', '.join(extra)}",
+                f"{prefix}, which needs request fields that {model!r} does not: "
+                f"{', '.join(extra_fields)}",
                 "Choose a fallback that uses only the primary model's request fields and keys.",
             )
 

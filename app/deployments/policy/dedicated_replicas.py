@@ -35,34 +35,34 @@ class ReplicaStage(IntEnum):
 
 def next_stage(
     should_run: bool,
-    dedicated: DedicatedAppStatus | None,
+    app_status: DedicatedAppStatus | None,
     requirements: ReplicaResources = NO_RESOURCES,
 ) -> ReplicaStage | None:
     """Returns the next stage for a model's dedicated replicas, or None if no change is due.
 
     Replicas that were started with different requirements are stopped first.
     """
-    if dedicated is None:
+    if app_status is None:
         return ReplicaStage.THERE if should_run else None
-    should_run = should_run and dedicated.needs == requirements
-    if dedicated.state == DELETING:
+    should_run = should_run and app_status.needs == requirements
+    if app_status.state == DELETING:
         return None
-    if dedicated.is_asked:
-        return None if should_run and not dedicated.has_failed else ReplicaStage.THERE
+    if app_status.is_asked:
+        return None if should_run and not app_status.has_failed else ReplicaStage.THERE
     if not should_run:
         return ReplicaStage.NONE
-    return ReplicaStage.ASKED if dedicated.is_ready else None
+    return ReplicaStage.ASKED if app_status.is_ready else None
 
 
-def describe_placement(should_run: bool, dedicated: DedicatedAppStatus | None) -> str:
+def describe_placement(should_run: bool, app_status: DedicatedAppStatus | None) -> str:
     """Describes which replicas serve a model. Returns "" if it only uses shared replicas."""
-    if dedicated is None:
+    if app_status is None:
         return "on shared replicas; dedicated replicas are about to start" if should_run else ""
-    if dedicated.is_asked:
+    if app_status.is_asked:
         return DEDICATED_REPLICAS_READY
     if not should_run:
         return "on shared replicas; dedicated replicas are stopping"
-    return f"on shared replicas until dedicated replicas are ready ({dedicated.state.lower()})"
+    return f"on shared replicas until dedicated replicas are ready ({app_status.state.lower()})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,13 +76,13 @@ class LoadSample:
     replicas: int
     by_model: Mapping[str, int] = field(default_factory=dict)
 
-    def utilization_since(self, before: LoadSample, model: str) -> float:
-        """Returns the fraction of replica time that a model has used since ``before``.
+    def utilization_since(self, baseline: LoadSample, model: str) -> float:
+        """Returns the fraction of replica time that a model has used since ``baseline``.
 
         Counters reset when a replica is replaced, so the result may be an underestimate.
         """
-        capacity = (self.at - before.at) * self.replicas
-        busy_time = self.by_model.get(model, 0) - before.by_model.get(model, 0)
+        capacity = (self.at - baseline.at) * self.replicas
+        busy_time = self.by_model.get(model, 0) - baseline.by_model.get(model, 0)
         return max(busy_time, 0) / capacity if capacity > 0 else 0.0
 
 
@@ -102,10 +102,10 @@ def update_load_state(state: LoadState, utilization: float, now: int) -> LoadSta
     """Updates the load state from a utilization sample, with hysteresis to avoid flapping."""
     if not (utilization < LOW_LOAD if state.is_heavy else utilization > HIGH_LOAD):
         return LoadState(state.is_heavy)
-    since, delay = state.since or now, LOW_LOAD_DELAY if state.is_heavy else HIGH_LOAD_DELAY
-    if now - since >= delay:
+    crossed_at, delay = state.since or now, LOW_LOAD_DELAY if state.is_heavy else HIGH_LOAD_DELAY
+    if now - crossed_at >= delay:
         return LoadState(not state.is_heavy)
-    return LoadState(state.is_heavy, since)
+    return LoadState(state.is_heavy, crossed_at)
 
 
 class LoadTracker:
@@ -118,30 +118,36 @@ class LoadTracker:
         self._last: LoadSample | None = None
         self._load_states: dict[str, LoadState] = {}
 
-    def own(self, replicas: Mapping[str, str], existing: Collection[str] | None) -> frozenset[str]:
+    def own(
+        self, replica_modes: Mapping[str, str], existing_models: Collection[str] | None
+    ) -> frozenset[str]:
         """Returns the models that need dedicated replicas, based on replica mode and load.
 
-        ``existing`` lists the models that already have them, or is None if that is unknown.
+        ``existing_models`` lists the models that already have them, or is None if that is unknown.
         """
-        if existing is not None:
-            auto_models = [model for model, mode in replicas.items() if mode == "auto"]
+        if existing_models is not None:
+            auto_models = [model for model, mode in replica_modes.items() if mode == "auto"]
             self._load_states = {
-                m: self._load_states.get(m, LoadState(m in existing)) for m in auto_models
+                m: self._load_states.get(m, LoadState(m in existing_models)) for m in auto_models
             }
         busy_models = {model for model, state in self._load_states.items() if state.is_heavy}
-        return frozenset(busy_models | {model for model, mode in replicas.items() if mode == "own"})
+        return frozenset(
+            busy_models | {model for model, mode in replica_modes.items() if mode == "own"}
+        )
 
     def sample_load(self, measure: Callable[[], LoadSample | None], now: int) -> None:
         """Samples the load of ``auto`` models if the poll interval has elapsed."""
-        previous = self._last
-        if not self._load_states or (previous is not None and now - previous.at < _POLL_INTERVAL):
+        previous_sample = self._last
+        if not self._load_states or (
+            previous_sample is not None and now - previous_sample.at < _POLL_INTERVAL
+        ):
             return
         sample = measure()
-        if previous is not None and sample is not None:
+        if previous_sample is not None and sample is not None:
             self._load_states = {
                 model: update_load_state(
-                    state, sample.utilization_since(previous, model), sample.at
+                    state, sample.utilization_since(previous_sample, model), sample.at
                 )
                 for model, state in self._load_states.items()
             }
-        self._last = sample or previous
+        self._last = sample or previous_sample

@@ -53,9 +53,12 @@ class Stage:
 
 def stages(spec: RolloutSpec) -> tuple[Stage, ...]:
     """Returns a rollout's shadow and canary stages, in order."""
-    shadow = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
-    steps = [(CANARY, percent, spec.every) for percent in spec.steps if percent < 100]
-    return tuple(Stage(number, *each) for number, each in enumerate([*shadow, *steps]))
+    shadow_stages = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
+    canary_stages = [(CANARY, percent, spec.every) for percent in spec.steps if percent < 100]
+    return tuple(
+        Stage(number, *stage_args)
+        for number, stage_args in enumerate([*shadow_stages, *canary_stages])
+    )
 
 
 def stage_at(spec: RolloutSpec | None, number: int) -> Stage | None:
@@ -101,17 +104,21 @@ def decide(
     spec: RolloutSpec, stage: Stage, evidence: Mapping[str, Tally], since: int, now: int
 ) -> Decision:
     """Decides whether a stage that started at ``since`` (UTC µs) continues, passes or fails."""
-    new, current = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
-    violation = find_violation(new, current, spec.abort_if)
+    new_tally, current_tally = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
+    violation = find_violation(new_tally, current_tally, spec.abort_if)
     if violation:
         return AbortRollout(violation)
-    remaining = since + stage.length - now
-    if remaining > 0:
-        return Wait(f"{_format_count(new.requests)} requests so far")
-    if new.requests < spec.min_requests:
-        message = f"only {_format_count(new.requests)} requests ({spec.min_requests:,} required)"
+    time_left = since + stage.length - now
+    if time_left > 0:
+        return Wait(f"{_format_count(new_tally.requests)} requests so far")
+    if new_tally.requests < spec.min_requests:
+        message = (
+            f"only {_format_count(new_tally.requests)} requests ({spec.min_requests:,} required)"
+        )
         return Wait(message, unsure=True)
-    shift = stage.arm == SHADOW and score_shift(new.scores, current.scores, spec.abort_if.scores)
+    shift = stage.arm == SHADOW and score_shift(
+        new_tally.scores, current_tally.scores, spec.abort_if.scores
+    )
     if shift:
         hint = "If this score shift is expected, raise rollout.abort_if.scores first."
         return AbortRollout(shift, hint)
@@ -126,22 +133,25 @@ def _format_count(count: int) -> str:
     return f"over {(count - 1) // unit * unit:,}"
 
 
-def find_violation(new: Tally, current: Tally, limits: AbortSpec) -> str:
+def find_violation(new_tally: Tally, current_tally: Tally, limits: AbortSpec) -> str:
     """Returns a message if the new version significantly exceeds an abort limit, otherwise ""."""
     guards = {
-        "errors": (new.failed, current.failed, "failed"),
-        "degraded": (new.degraded, current.degraded, "had incomplete features"),
-        "late": (new.late, current.late, "were late"),
+        "errors": (new_tally.failed, current_tally.failed, "failed"),
+        "degraded": (new_tally.degraded, current_tally.degraded, "had incomplete features"),
+        "late": (new_tally.late, current_tally.late, "were late"),
     }
     for name, (count, baseline, outcome) in guards.items():
         tolerance = getattr(limits, name)
         if exceeds_rate(
-            count, new.requests, rate_upper_bound(baseline, current.requests) + tolerance
+            count,
+            new_tally.requests,
+            rate_upper_bound(baseline, current_tally.requests) + tolerance,
         ):
-            reason = f": {new.reason}" if name == "errors" and new.reason else ""
+            reason = f": {new_tally.reason}" if name == "errors" and new_tally.reason else ""
             return (
-                f"{count:,} of its {new.requests:,} requests {outcome}, versus {baseline:,} of "
-                f"{current.requests:,} for the current version ({name}: {tolerance:g}){reason}"
+                f"{count:,} of its {new_tally.requests:,} requests {outcome}, "
+                f"versus {baseline:,} of {current_tally.requests:,} for the current version "
+                f"({name}: {tolerance:g}){reason}"
             )
     return ""
 
@@ -150,9 +160,9 @@ def rate_upper_bound(count: int, total: int) -> float:
     """Returns the upper bound of the Wilson score interval for ``count / total``."""
     if not total:
         return 1.0
-    rate, square = count / total, _Z_SCORE * _Z_SCORE / total
-    margin = _Z_SCORE * math.sqrt(rate * (1 - rate) / total + square / (4 * total))
-    return min((rate + square / 2 + margin) / (1 + square), 1.0)
+    rate, z_squared_over_n = count / total, _Z_SCORE * _Z_SCORE / total
+    margin = _Z_SCORE * math.sqrt(rate * (1 - rate) / total + z_squared_over_n / (4 * total))
+    return min((rate + z_squared_over_n / 2 + margin) / (1 + z_squared_over_n), 1.0)
 
 
 def exceeds_rate(count: int, total: int, rate: float) -> bool:
@@ -163,23 +173,26 @@ def exceeds_rate(count: int, total: int, rate: float) -> bool:
     # Alternatives between the allowed rate and 1, closer to the allowed one with each halving.
     alternatives = [rate + (1 - rate) / 2**halving for halving in range(1, _HALVINGS + 1)]
     log_ratios = [
-        count * math.log(other / rate) + (total - count) * math.log((1 - other) / (1 - rate))
-        for other in alternatives
+        count * math.log(alternative_rate / rate)
+        + (total - count) * math.log((1 - alternative_rate) / (1 - rate))
+        for alternative_rate in alternatives
     ]
-    largest = max(log_ratios)
-    mean = sum(math.exp(ratio - largest) for ratio in log_ratios) / len(log_ratios)
-    return largest + math.log(mean) > -math.log(ALPHA)
+    max_log_ratio = max(log_ratios)
+    mean = sum(math.exp(ratio - max_log_ratio) for ratio in log_ratios) / len(log_ratios)
+    return max_log_ratio + math.log(mean) > -math.log(ALPHA)
 
 
-def errors_are_larger(new: Floats, current: Floats, tolerance: float, *, is_paired: bool) -> bool:
+def errors_are_larger(
+    new_errors: Floats, current_errors: Floats, tolerance: float, *, is_paired: bool
+) -> bool:
     """Returns whether the mean error grew by significantly more than the fraction ``tolerance``.
 
     Set ``is_paired`` if both arrays cover the same requests in the same order.
     """
-    limit = current * (1 + tolerance)
+    limit = current_errors * (1 + tolerance)
     if is_paired:
-        return mean_lower_bound(new - limit) > 0
-    return mean_lower_bound(new) + mean_lower_bound(-limit) > 0
+        return mean_lower_bound(new_errors - limit) > 0
+    return mean_lower_bound(new_errors) + mean_lower_bound(-limit) > 0
 
 
 def mean_lower_bound(values: Floats) -> float:
@@ -202,16 +215,20 @@ def mean_lower_bound(values: Floats) -> float:
     return float(np.mean(values) - np.std(values) * math.sqrt(width))
 
 
-def score_shift(new: Sequence[float], current: Sequence[float], max_shift: float) -> str:
+def score_shift(
+    new_scores: Sequence[float], current_scores: Sequence[float], max_shift: float
+) -> str:
     """Describes the score shift between two versions if it exceeds ``max_shift``, or returns "".
 
     The shift is the Wasserstein distance in standard deviations of the current scores. Unlike a
     binned distance, it is small if one model predicts 0.181 where the other predicts 0.180.
     """
-    std = float(np.std(current)) if len(current) else 0.0
-    if not len(new) or std < _EPSILON:
+    std = float(np.std(current_scores)) if len(current_scores) else 0.0
+    if not len(new_scores) or std < _EPSILON:
         return ""  # the shift cannot be normalized without variance in the scores
-    shift = np.abs(np.quantile(new, _QUANTILES) - np.quantile(current, _QUANTILES)).mean()
+    shift = np.abs(
+        np.quantile(new_scores, _QUANTILES) - np.quantile(current_scores, _QUANTILES)
+    ).mean()
     if shift / std <= max_shift:
         return ""
     return (

@@ -16,10 +16,10 @@ def rejected_version_hint(name: str, advice: str = "", *, has_fallback: bool) ->
 
 def missing_version_hint(family: str, reference: int | str) -> str:
     """Returns the hint for a deployment whose version or alias does not exist."""
-    listing = f"see the versions: tondo models list {family}"
+    list_hint = f"see the versions: tondo models list {family}"
     if reference == "champion":
-        return f"To train and promote a version: tondo train {family} --promote; to {listing}"
-    return f"To {listing}"
+        return f"To train and promote a version: tondo train {family} --promote; to {list_hint}"
+    return f"To {list_hint}"
 
 
 def input_drift_hint(name: str) -> str:
@@ -36,9 +36,11 @@ def budget_freeze_hint(name: str) -> str:
 
 def inconclusive_hint(name: str) -> str:
     """Returns the hint for a stage with too few requests."""
-    abort = f"tondo rollout abort {name} --reason inconclusive"
-    promote = _promote_command(name, "accepted")
-    return f"Wait for more requests. To promote now: {promote}; to roll back: {abort}"
+    abort_command = f"tondo rollout abort {name} --reason inconclusive"
+    promote_command = _promote_command(name, "accepted")
+    return (
+        f"Wait for more requests. To promote now: {promote_command}; to roll back: {abort_command}"
+    )
 
 
 def paused_hint(name: str) -> str:

@@ -53,8 +53,8 @@ class HealthSignals:
             return Health("down", self.unserved[address])
         counts = self.last_minute.get(model)
         if counts is not None and counts.answered < counts.requests * target:
-            failed = f"{counts.failed:,} of {counts.requests:,} requests"
-            return Health("failing", f"{failed} failed in the last minute")
+            failure_summary = f"{counts.failed:,} of {counts.requests:,} requests"
+            return Health("failing", f"{failure_summary} failed in the last minute")
         if address in self.alerts:
             return Health("at risk", self.alerts[address])
         # The text of these alerts may mention resources in other projects.
@@ -77,16 +77,16 @@ def not_serving_reason(status: Status) -> str:
 
 
 def add_unhealthy_deployments(
-    items: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
+    items: Sequence[AttentionItem], service_levels: Iterable[ServiceLevels]
 ) -> list[AttentionItem]:
     """Extends a list of attention items with any unhealthy deployments not yet listed.
 
-    ``levels`` contains the rows of ``tondo slo``. A platform-wide problem is added once, so that
-    users without access to platform alerts still see it.
+    ``service_levels`` contains the rows of ``tondo slo``. A platform-wide problem is added once,
+    so that users without access to platform alerts still see it.
     """
     item_keys = {(row["kind"], row["name"]) for row in items}
-    extra: dict[tuple[str, str], AttentionItem] = {}
-    for row in levels:
+    extra_items: dict[tuple[str, str], AttentionItem] = {}
+    for row in service_levels:
         kind, name = row.get("kind", "Deployment"), row["deployment"]
         state = row.get("state", "ok")  # servers of earlier releases send neither
         if state == "ok" or (kind, name) in item_keys:
@@ -106,5 +106,5 @@ def add_unhealthy_deployments(
             "hint": hint,
             "since": None,
         }
-        extra.setdefault((kind, name), item)
-    return [*items, *extra.values()]
+        extra_items.setdefault((kind, name), item)
+    return [*items, *extra_items.values()]

@@ -114,12 +114,16 @@ def advance(
     if progress.phase in (STAGING, PROMOTING):
         return _advance_staging(deployment, progress, target, replicas, now, staging_timeout)
     if progress.phase == ROLLING_BACK:
-        last_good = progress.serving
-        assert last_good is not None
-        if _load_status(deployment.model, last_good, replicas)[0]:
+        last_good_version = progress.serving
+        assert last_good_version is not None
+        if _load_status(deployment.model, last_good_version, replicas)[0]:
             return progress
         return enter_phase(
-            progress, ROLLED_BACK, now, progress.message + _serving_suffix(last_good), progress.hint
+            progress,
+            ROLLED_BACK,
+            now,
+            progress.message + _serving_suffix(last_good_version),
+            progress.hint,
         )
     return _verify_serving(deployment, progress, target, replicas, now)
 
@@ -198,8 +202,8 @@ def _handle_timeout(
 def _retry_delay(progress: RolloutProgress) -> int:
     """Returns the retry delay (µs). Backoff applies to load failures, but not to gate checks."""
     assert progress.verdict is not None
-    is_costly = progress.verdict.transient
-    return backoff(progress.retries, _RETRY_DELAY, _MAX_BACKOFF) if is_costly else _RETRY_DELAY
+    needs_backoff = progress.verdict.transient
+    return backoff(progress.retries, _RETRY_DELAY, _MAX_BACKOFF) if needs_backoff else _RETRY_DELAY
 
 
 def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
@@ -248,8 +252,8 @@ def _advance_stage(
         return roll_back(deployment.name, progress, failure, now)
     if replicas is None:
         return progress
-    evidence, since = _collect_evidence(deployment, replicas, stage)
-    decision = decide(spec, stage, evidence, max(progress.began, since), now)
+    evidence, evidence_start = _collect_evidence(deployment, replicas, stage)
+    decision = decide(spec, stage, evidence, max(progress.began, evidence_start), now)
     new_progress = _apply_decision(deployment.name, progress, target, decision, spec, stage, now)
     counts = {arm: tally.counts() for arm, tally in evidence.items()}
     if new_progress == progress and not _has_grown(progress.counts, counts):
@@ -293,15 +297,15 @@ def _collect_evidence(
     """Returns the replicas' request metrics for a stage, and their start timestamp (UTC µs)."""
     slots = [slot for replica in replicas if (slot := replica.get(deployment.model))]
     reports = [s.evidence for s in slots if s.evidence.get("stage") == str(stage.number)]
-    since = min((report["since"] for report in reports), default=0)
-    return merge_tallies(report["arms"] for report in reports), since
+    evidence_start = min((report["since"] for report in reports), default=0)
+    return merge_tallies(report["arms"] for report in reports), evidence_start
 
 
-def _has_grown(before: Counts, after: Counts) -> bool:
+def _has_grown(old_counts: Counts, new_counts: Counts) -> bool:
     """Returns whether any request count grew by over 10%. Used to throttle status updates."""
     return any(
-        count > before.get(arm, {}).get(name, 0) * 1.1
-        for arm, counts in after.items()
+        count > old_counts.get(arm, {}).get(name, 0) * 1.1
+        for arm, counts in new_counts.items()
         for name, count in counts.items()
     )
 
@@ -324,9 +328,9 @@ def _advance_staging(
     problem, failure = _load_status(deployment.model, target, replicas)
     if problem:
         return _wait_for_load(deployment.name, progress, problem, failure, now, timeout)
-    previous = progress.previous if progress.serving == target else progress.serving
-    steady = replace(progress, serving=target, previous=previous, retries=0)
-    return enter_phase(steady, STEADY, now, f"version {target.version} is served")
+    previous_version = progress.previous if progress.serving == target else progress.serving
+    steady_state = replace(progress, serving=target, previous=previous_version, retries=0)
+    return enter_phase(steady_state, STEADY, now, f"version {target.version} is served")
 
 
 def _wait_for_load(
@@ -356,20 +360,24 @@ OUTAGES = ("Serve does not answer", "no replica is up")
 
 def describe_outage(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
     """Returns the reason for a model's outage, or "" if it is serving or has no version yet."""
-    pushed = progress.pushed
-    if pushed is None:
+    pushed_candidate = progress.pushed
+    if pushed_candidate is None:
         return ""
     slots = [slot for replica in replicas or () if (slot := replica.get(model))]
-    problem, failure = _load_status(model, pushed, replicas)
+    problem, failure = _load_status(model, pushed_candidate, replicas)
     for slot in slots:
         # Until a replica has loaded a new version, it serves the previous one.
-        has_version = slot.ready or slot.version not in (None, pushed.version)
+        has_version = slot.ready or slot.version not in (None, pushed_candidate.version)
         # A replica that has not tried to load it would probably fail like the others.
         if has_version and (slot.loaded or not failure):
             return ""
     if failure:
-        return f"version {pushed.version} failed to load: {failure.refused}"
-    return problem if problem in OUTAGES else f"no replica has loaded version {pushed.version}"
+        return f"version {pushed_candidate.version} failed to load: {failure.refused}"
+    return (
+        problem
+        if problem in OUTAGES
+        else f"no replica has loaded version {pushed_candidate.version}"
+    )
 
 
 def roll_back(
@@ -379,8 +387,8 @@ def roll_back(
     target = progress.target
     assert target is not None
     state = replace(progress, verdict=verdict, stage=-1)
-    retry = " and will be retried" if verdict.again else ""
-    message = f"version {target.version} was rolled back{retry}: {verdict.refused}"
+    retry_note = " and will be retried" if verdict.again else ""
+    message = f"version {target.version} was rolled back{retry_note}: {verdict.refused}"
     phase = DEGRADED if progress.serving in (None, target) else ROLLING_BACK
     return enter_phase(state, phase, now, message, _refusal_hint(name, state))
 
@@ -428,15 +436,15 @@ def _load_status(
     if not replicas:
         return OUTAGES[1], None
     slots = [replica.get(name) for replica in replicas]
-    unready = [slot for slot in slots if slot is None or not slot.serves(candidate)]
-    failed = [slot for slot in unready if slot is not None and slot.reason]
-    ready = len(slots) - len(unready)
-    problem = f"{ready} of {len(slots)} replicas serve this version" if unready else ""
-    if not failed:
+    unready_slots = [slot for slot in slots if slot is None or not slot.serves(candidate)]
+    failed_slots = [slot for slot in unready_slots if slot is not None and slot.reason]
+    ready_count = len(slots) - len(unready_slots)
+    problem = f"{ready_count} of {len(slots)} replicas serve this version" if unready_slots else ""
+    if not failed_slots:
         return problem, None
-    worst = min(failed, key=lambda slot: slot.transient)
+    worst_slot = min(failed_slots, key=lambda slot: slot.transient)
     return problem, ValidationVerdict(
-        worst.reason, again=worst.transient, transient=worst.transient
+        worst_slot.reason, again=worst_slot.transient, transient=worst_slot.transient
     )
 
 
@@ -470,8 +478,8 @@ def resume(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutP
 
 def promote(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Skips the remaining stages, or starts a rollout that the error budget has blocked."""
-    passed = progress.verdict is not None and not progress.verdict.refused
-    if progress.phase == VALIDATING and passed and progress.serving is not None:
+    is_validated = progress.verdict is not None and not progress.verdict.refused
+    if progress.phase == VALIDATING and is_validated and progress.serving is not None:
         return replace(start_rollout(progress, now), operator_message=f"started early {why}")
     if progress.stage < 0:
         raise _wrong_phase_error(name, progress, "promote")
@@ -480,9 +488,9 @@ def promote(name: str, progress: RolloutProgress, why: str, now: int) -> Rollout
 
 def abort(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Rolls the new version back."""
-    is_retried = progress.verdict is not None and progress.verdict.again
+    will_retry = progress.verdict is not None and progress.verdict.again
     is_loading = progress.phase in (VALIDATING, STAGING, PROMOTING)
-    if progress.stage < 0 and not is_loading and not is_retried:
+    if progress.stage < 0 and not is_loading and not will_retry:
         raise _wrong_phase_error(name, progress, "abort")
     return roll_back(name, progress, ValidationVerdict(f"aborted {why}"), now)
 

@@ -60,36 +60,36 @@ def explain(
         "error": attribution.error,
         "contributions": [
             {
-                "feature": names[k],
-                "value": _input_value(package, row, k),
-                "contribution": values[k].item(),
+                "feature": names[column_index],
+                "value": _input_value(package, row, column_index),
+                "contribution": values[column_index].item(),
             }
-            for k in order
+            for column_index in order
         ],
     }
 
 
-def _check_reproducible(request: str, row: pa.Table, output_spec: Answer, scores: Any) -> None:
+def _check_reproducible(request_id: str, row: pa.Table, output_spec: Answer, scores: Any) -> None:
     """Raises DamagedData if the logged features do not reproduce the logged prediction."""
     logged_scores = output_spec.sort_quantiles(output_spec.scores(row.column(PREDICTION)))
     if not np.allclose(logged_scores, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
         raise DamagedData(
-            f"cannot reproduce prediction {request!r} from its logged features: got "
+            f"cannot reproduce prediction {request_id!r} from its logged features: got "
             f"{output_spec.plain(scores)[0]}, not {output_spec.plain(logged_scores)[0]}",
             "Check whether the prediction log was modified, for example by an erasure.",
         )
 
 
-def _output_index(output_spec: Answer, scores: Any, part: str) -> int:
+def _output_index(output_spec: Answer, scores: Any, output_name: str) -> int:
     """Returns the index of the output to explain."""
-    if not part:
+    if not output_name:
         return int(scores.argmax()) if output_spec.kind == "classes" else 0
-    if part not in output_spec.names:
+    if output_name not in output_spec.names:
         raise BadInput(
-            f"the prediction has no class, target or quantile named {part!r}",
-            did_you_mean(part, output_spec.names, "parts"),
+            f"the prediction has no class, target or quantile named {output_name!r}",
+            did_you_mean(output_name, output_spec.names, "parts"),
         )
-    return output_spec.names.index(part)
+    return output_spec.names.index(output_name)
 
 
 def _input_value(package: Package, row: pa.Table, index: int) -> Any:

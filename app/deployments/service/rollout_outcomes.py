@@ -60,14 +60,16 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
         errors = _errors_by_version(platform, spec.family, progress.began)
     except (BadInput, NotFound) as error:
         problem = error.what
-    empty = PredictionErrors(np.empty(0, str), np.empty(0))
-    new, current = (errors.get(each.version, empty) for each in (progress.beside, progress.pushed))
+    no_errors = PredictionErrors(np.empty(0, str), np.empty(0))
+    new_errors, current_errors = (
+        errors.get(candidate.version, no_errors) for candidate in (progress.beside, progress.pushed)
+    )
     tolerance = (spec.rollout or RolloutSpec()).abort_if.outcomes
     result: RolloutOutcomes = {
         "began": progress.began,
-        "new": len(new.ids),
-        "current": len(current.ids),
-        "worse": _describe_regression(new, current, tolerance),
+        "new": len(new_errors.ids),
+        "current": len(current_errors.ids),
+        "worse": _describe_regression(new_errors, current_errors, tolerance),
         "lacks": problem,
     }
     path = platform.home.checks / f"{name}.rollout"
@@ -89,7 +91,7 @@ def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int,
     """Returns each version's prediction errors from ``since`` (UTC µs) onward."""
     model = load_project_model(platform, model_file(platform, family))
     plan = resolve(platform.library(), model.service)
-    by_version: dict[int, list[PredictionErrors]] = {}
+    batches_by_version: dict[int, list[PredictionErrors]] = {}
     for log in read_prediction_logs(platform.lake(), model, plan, EvaluationPeriod(since)):
         ids, versions = request_ids(log).to_numpy(), log.column("version").to_numpy()
         for output_spec, indices, rows in known_outcomes(
@@ -97,26 +99,28 @@ def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int,
         ):
             if output_spec.kind in _COMPARABLE_KINDS:
                 errors = (rows.score - rows.label) ** 2
-                by_version.setdefault(int(versions[indices[0]]), []).append(
+                batches_by_version.setdefault(int(versions[indices[0]]), []).append(
                     PredictionErrors(ids[indices], errors)
                 )
     return {
         version: PredictionErrors(
-            np.concatenate([part.ids for part in parts]),
-            np.concatenate([part.errors for part in parts]),
+            np.concatenate([batch.ids for batch in batches]),
+            np.concatenate([batch.errors for batch in batches]),
         )
-        for version, parts in by_version.items()
+        for version, batches in batches_by_version.items()
     }
 
 
-def _describe_regression(new: PredictionErrors, current: PredictionErrors, tolerance: float) -> str:
+def _describe_regression(
+    candidate: PredictionErrors, baseline: PredictionErrors, tolerance: float
+) -> str:
     """Describes a significant increase in the new version's error, or returns "".
 
     If both versions scored mostly the same requests, as in a shadow stage, this uses a paired test,
     which is more sensitive.
     """
-    _, new_rows, current_rows = np.intersect1d(new.ids, current.ids, return_indices=True)
-    new_errors, current_errors = new.errors, current.errors
+    _, new_rows, current_rows = np.intersect1d(candidate.ids, baseline.ids, return_indices=True)
+    new_errors, current_errors = candidate.errors, baseline.errors
     if is_paired := 2 * len(new_rows) >= len(new_errors) > 0:
         new_errors, current_errors = new_errors[new_rows], current_errors[current_rows]
     if not errors_are_larger(new_errors, current_errors, tolerance, is_paired=is_paired):

@@ -29,12 +29,15 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     with platform.catalog() as catalog:
         deployment = catalog.get("Deployment", name)
     spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
-    progress, ready = progress_from_status(deployment.status), deployment.status.condition("Ready")
+    progress, ready_condition = (
+        progress_from_status(deployment.status),
+        deployment.status.condition("Ready"),
+    )
     return {
         "deployment": name,
         "phase": deployment.status.phase,
-        "message": ready.message if ready else "",
-        "hint": ready.hint if ready else "",
+        "message": ready_condition.message if ready_condition else "",
+        "hint": ready_condition.hint if ready_condition else "",
         "current": progress.pushed.version if progress.pushed else None,
         "candidate": progress.beside.version if progress.beside else None,
         "stages": [] if spec is None else _describe_stages(spec, progress),
@@ -54,11 +57,11 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
         )
     name = platform.called("Deployment", name)
     arguments = {"name": name, "reason": reason, "actor": whoami()}
-    with control(platform, "tondo rollout") as commands:
+    with control(platform, "tondo rollout") as control_service:
         if action == UNDO:
-            result: UndoneRollout = commands.ask("undo_rollout", arguments)
+            result: UndoneRollout = control_service.ask("undo_rollout", arguments)
             return result
-        commands.ask("rollout", {**arguments, "order": action})
+        control_service.ask("rollout", {**arguments, "order": action})
     return get_rollout_status(platform, name)
 
 
@@ -77,14 +80,14 @@ def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
 
 
 def _describe_stages(spec: RolloutSpec, progress: RolloutProgress) -> list[RolloutStage]:
-    active = progress.stage if progress.began else None  # None while the version is loading
+    active_stage = progress.stage if progress.began else None  # None while the version is loading
     return [
         {
             "arm": stage.arm,
             "percent": stage.percent,
             "for": duration(stage.length),
-            "since": format_time(progress.began) if number == active else None,
-            "until": format_time(progress.began + stage.length) if number == active else None,
+            "since": format_time(progress.began) if number == active_stage else None,
+            "until": format_time(progress.began + stage.length) if number == active_stage else None,
         }
         for number, stage in enumerate(stages(spec))
     ]

@@ -54,20 +54,32 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
     requests = None if package.parts else _recent_requests(platform.lake(), platform.clock, family)
     if requests is None:
         return ""
-    online = platform.online()
-    drifted = _find_drift(online, platform.clock, package, requests)
-    if drifted:
+    online_store = platform.online()
+    drifted_inputs = _find_drift(online_store, platform.clock, package, requests)
+    if drifted_inputs:
         with platform.gallery() as gallery:
             version = family, requests.column("version")[0].as_py()
-            current = load_version_package(platform.artifacts(), gallery, version)
-        baseline = () if current is None else _find_drift(online, platform.clock, current, requests)
-        names = {column.feature for column in baseline}
-        drifted = [column for column in drifted if column.feature not in names]
-        if current is not None and not any(b.limits for b in current.baseline().features.values()):
+            current_package = load_version_package(platform.artifacts(), gallery, version)
+        existing_drift = (
+            ()
+            if current_package is None
+            else _find_drift(online_store, platform.clock, current_package, requests)
+        )
+        names = {column.feature for column in existing_drift}
+        drifted_inputs = [column for column in drifted_inputs if column.feature not in names]
+        if current_package is not None and not any(
+            bins.limits for bins in current_package.baseline().features.values()
+        ):
             # Older packages store no value ranges, so ignore drift that is only out of range.
-            drifted = [column for column in drifted if column.has_shifted or column.has_texts]
-    text = ", ".join(_describe_drift(column) for column in drifted[:_MAX_NAMES])
-    return f"{text} and {len(drifted) - _MAX_NAMES} others" if len(drifted) > _MAX_NAMES else text
+            drifted_inputs = [
+                column for column in drifted_inputs if column.has_shifted or column.has_texts
+            ]
+    text = ", ".join(_describe_drift(column) for column in drifted_inputs[:_MAX_NAMES])
+    return (
+        f"{text} and {len(drifted_inputs) - _MAX_NAMES} others"
+        if len(drifted_inputs) > _MAX_NAMES
+        else text
+    )
 
 
 def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Table | None:
@@ -81,27 +93,40 @@ def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Tabl
 
 
 def _find_drift(
-    online: OnlineStore, clock: Clock, package: Package, requests: pa.Table
+    online_store: OnlineStore, clock: Clock, package: Package, requests: pa.Table
 ) -> list[FeatureDrift]:
     """Returns the package's inputs that differ significantly from its training data."""
     plan, spine = package.plan, spine_from_log(requests, package.plan)
-    rows = _read_online(online, clock, plan, spine)
+    rows = _read_online(online_store, clock, plan, spine)
     if rows is None:
         return []
-    texts, time_dependent = text_outputs(package.manifest.columns), _time_dependent_outputs(plan)
-    sample_sizes, reference, live = _effective_sizes(plan, spine), dict[str, Histogram](), {}
+    text_columns, time_dependent_columns = (
+        text_outputs(package.manifest.columns),
+        _time_dependent_outputs(plan),
+    )
+    sample_sizes, reference_histograms, live_histograms = (
+        _effective_sizes(plan, spine),
+        dict[str, Histogram](),
+        {},
+    )
     for name, bins in package.baseline().features.items():
         column = name.partition("[")[0]
-        if column in time_dependent:
+        if column in time_dependent_columns:
             continue
-        reference[name] = reference_histogram(bins)
-        values = reference[name].count(binned_values(rows, name, texts.get(name), bins.has_texts))
+        reference_histograms[name] = reference_histogram(bins)
+        values = reference_histograms[name].count(
+            binned_values(rows, name, text_columns.get(name), bins.has_texts)
+        )
         scale = sample_sizes[column] / rows.num_rows
         counts = tuple(round(count * scale) for count in values.counts)
-        missing, outside = round(values.missing * scale), int(values.outside * scale)
-        scaled = replace(values, counts=counts, missing=missing, outside=outside)
-        live[name] = replace(scaled, commonest=int((values.commonest or 0) * scale))
-    return list(check(reference, live, _POLICY).drifted)
+        missing_count, outlier_count = round(values.missing * scale), int(values.outside * scale)
+        scaled_histogram = replace(
+            values, counts=counts, missing=missing_count, outside=outlier_count
+        )
+        live_histograms[name] = replace(
+            scaled_histogram, commonest=int((values.commonest or 0) * scale)
+        )
+    return list(check(reference_histograms, live_histograms, _POLICY).drifted)
 
 
 def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
@@ -117,10 +142,10 @@ def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
 
 
 def _read_online(
-    online: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
+    online_store: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
 ) -> pa.Table | None:
     """Reads the online features for the requests, or returns None if any read fails."""
-    reader = FeatureReader(plan, online, cache_us=0, clock=clock)
+    reader = FeatureReader(plan, online_store, cache_us=0, clock=clock)
     requests = spine.to_pylist()
     results = reader.read(requests, [clock.now()] * len(requests))
     if any("error" in result.states for result in results):
@@ -136,10 +161,12 @@ def _read_online(
 
 def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
     """Returns the output columns that depend on the request time."""
-    parts = [(view.role, view.derived) for view in plan.views]
-    parts += [(request.view.name, request.derived) for request in plan.requests]
+    derived_by_role = [(view.role, view.derived) for view in plan.views]
+    derived_by_role += [(request.view.name, request.derived) for request in plan.requests]
     refs = {
-        f"{role}:{name}" for role, derived in parts for name in time_dependent_features(derived)
+        f"{role}:{name}"
+        for role, derived_features in derived_by_role
+        for name in time_dependent_features(derived_features)
     }
     return {output.column for output in plan.outputs if output.ref in refs}
 

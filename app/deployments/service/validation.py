@@ -56,9 +56,9 @@ class PackageValidator:
         self._check_features(package.plan, self.library())
         output_spec, hint, input_drift = package.manifest.answer, "", ""
         try:
-            views = dict.fromkeys(part.view for part in package.plan.views)
-            if missing := [view.name for view in views if not self.is_online(view)]:
-                hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing)
+            views = dict.fromkeys(view_plan.view for view_plan in package.plan.views)
+            if missing_views := [view.name for view in views if not self.is_online(view)]:
+                hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing_views)
             else:
                 input_drift = self._compare_inputs(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked
@@ -90,11 +90,14 @@ class PackageValidator:
         """Rejects a model if a view definition that it was trained on is no longer available."""
         fingerprints = {view.name: view.fingerprint for view in library.views()}
         old_fingerprints = {view.fingerprint for view in library.earlier_views()}
-        for view in (part.view for part in plan.views):
-            current, ref = fingerprints.get(view.name), f"{view.name}@{view.fingerprint}"
-            if current == view.fingerprint:
+        for view in (view_plan.view for view_plan in plan.views):
+            current_fingerprint, ref = (
+                fingerprints.get(view.name),
+                f"{view.name}@{view.fingerprint}",
+            )
+            if current_fingerprint == view.fingerprint:
                 continue
-            if current is None and view.fingerprint not in old_fingerprints:
+            if current_fingerprint is None and view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
                     f"required feature view {view.name} is not applied",
                     "From the project that defines the view, run: tondo apply . --yes",
@@ -102,7 +105,7 @@ class PackageValidator:
             if view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
                     f"the definition of feature view {view.name} has changed since training "
-                    f"(was {view.fingerprint}, now {current})",
+                    f"(was {view.fingerprint}, now {current_fingerprint})",
                     "Train the model again, or apply the old definition.",
                 )
             if not self.is_online(view):

@@ -39,17 +39,19 @@ def experiment_run_id(name: str, state: ExperimentState) -> str:
 
 def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> ServedArms:
     """Returns the versions and traffic split for a running experiment."""
-    labels, run = arm_labels(name, spec), experiment_run_id(name, state)
+    labels, run_id = arm_labels(name, spec), experiment_run_id(name, state)
     if spec.shadow:
         arms = ((serving_name(spec.model, SHADOW), SHADOW, state.versions[1]),)
-        return ServedArms(arms, Split(spec.model, name, run, shadowed=True))
+        return ServedArms(arms, Split(spec.model, name, run_id, shadowed=True))
     # Units below this experiment's range belong to other experiments in the layer, or to none.
-    shares = {CURRENT: state.place} if state.place else {}
-    shares |= dict(zip(labels, state.shares(spec)[-1][1], strict=True))
+    fractions = {CURRENT: state.place} if state.place else {}
+    fractions |= dict(zip(labels, state.shares(spec)[-1][1], strict=True))
     names = (serving_name(spec.model, label) for label in labels)
     entries = tuple(zip(names, labels, state.versions, strict=True))
     layer = f"layer:{spec.layer or name}"
-    return ServedArms(entries, Split(spec.model, layer, run, shares, by=spec.by, arm_salt=run))
+    return ServedArms(
+        entries, Split(spec.model, layer, run_id, fractions, by=spec.by, arm_salt=run_id)
+    )
 
 
 def guardrail_violation(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
@@ -70,14 +72,14 @@ def reserved_fraction(spec: ExperimentSpec) -> float:
     return 0.0 if spec.shadow else sum(arm.share for arm in spec.arms)
 
 
-def find_free_offset(share: float, ranges: Sequence[tuple[float, float]]) -> float | None:
-    """Returns the start of the first unallocated range of size ``share`` in a traffic layer."""
+def find_free_offset(fraction: float, ranges: Sequence[tuple[float, float]]) -> float | None:
+    """Returns the start of the first unallocated range of size ``fraction`` in a traffic layer."""
     start = 0.0
-    for begin, end in sorted(ranges):
-        if begin - start >= share - _TOLERANCE:
+    for range_start, end in sorted(ranges):
+        if range_start - start >= fraction - _TOLERANCE:
             return start
         start = max(start, end)
-    return start if 1 - start >= share - _TOLERANCE else None
+    return start if 1 - start >= fraction - _TOLERANCE else None
 
 
 _TOLERANCE = 1e-9

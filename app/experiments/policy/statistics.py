@@ -64,14 +64,14 @@ def optimal_mixture(units: int, alpha: float) -> float:
     return x / units
 
 
-def p_values(score: Floats | float, units: Floats | float, mixture: float) -> Floats:
+def p_values(z_score: Floats | float, units: Floats | float, mixture: float) -> Floats:
     """Returns always-valid p-values: the inverse likelihood ratio, capped at 1.
 
     Under the null hypothesis, the probability of ever falling below ``α`` is at most ``α``.
     """
     scale = 1 + units * mixture
-    inverse = np.sqrt(scale) * np.exp(-(score**2) / 2 * (1 - 1 / scale))
-    return np.asarray(np.minimum(inverse, 1))
+    inverse_ratio = np.sqrt(scale) * np.exp(-(z_score**2) / 2 * (1 - 1 / scale))
+    return np.asarray(np.minimum(inverse_ratio, 1))
 
 
 def half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
@@ -96,26 +96,26 @@ def fdr_threshold(p_values: Sequence[float], alpha: float) -> float:
     return alpha * max(discoveries, default=1) / max(count, 1)
 
 
-def sample_ratio(units: Sequence[int], shares: Sequence[float]) -> float:
+def sample_ratio(unit_counts: Sequence[int], fractions: Sequence[float]) -> float:
     """Returns the p-value of Pearson's χ² test for sample ratio mismatch.
 
     A very small value indicates broken assignment or logging, which invalidates the experiment.
     """
-    total, total_share = sum(units), sum(shares)
+    total, total_fraction = sum(unit_counts), sum(fractions)
     if not total:
         return 1.0
-    expected = [total * share / total_share for share in shares]
-    chi_square = sum((n - m) ** 2 / m for n, m in zip(units, expected, strict=True))
-    return chi_square_survival(chi_square, len(units) - 1)
+    expected_counts = [total * fraction / total_fraction for fraction in fractions]
+    chi_square = sum((n - m) ** 2 / m for n, m in zip(unit_counts, expected_counts, strict=True))
+    return chi_square_survival(chi_square, len(unit_counts) - 1)
 
 
-def unit_means(unit: Ints, values: Floats) -> tuple[Ints, Floats]:
+def unit_means(unit_ids: Ints, values: Floats) -> tuple[Ints, Floats]:
     """Returns the units that have values and the mean for each, ignoring NaN.
 
     Averaging per unit gives independent samples, since requests from one unit are correlated.
     """
     is_valid = ~np.isnan(values)
-    units, index = np.unique(unit[is_valid], return_inverse=True)
+    units, index = np.unique(unit_ids[is_valid], return_inverse=True)
     return units, np.bincount(index, values[is_valid]) / np.bincount(index)
 
 
@@ -134,21 +134,21 @@ def mean_and_error(values: Floats, weights: Floats | None = None) -> tuple[float
 
 
 def difference(
-    control: Floats, treated: Floats, weights: tuple[Floats | None, Floats | None] = (None, None)
+    control: Floats, treatment: Floats, weights: tuple[Floats | None, Floats | None] = (None, None)
 ) -> Effect:
     """Compares the means of two arms."""
     mean, error = mean_and_error(control, weights[0])
-    treated_mean, treated_error = mean_and_error(treated, weights[1])
-    units = len(control) + len(treated)
-    return Effect(mean, treated_mean - mean, float(np.hypot(error, treated_error)), units)
+    treatment_mean, treatment_error = mean_and_error(treatment, weights[1])
+    unit_count = len(control) + len(treatment)
+    return Effect(mean, treatment_mean - mean, float(np.hypot(error, treatment_error)), unit_count)
 
 
-def paired_difference(control: Floats, treated: Floats) -> Effect:
+def paired_difference(control: Floats, treatment: Floats) -> Effect:
     """Compares two versions that scored the same requests, unit by unit.
 
     Pairing removes between-unit variance, which makes small effects detectable.
     """
-    deltas = treated - control
+    deltas = treatment - control
     mean, error = float(np.mean(control)), float(np.std(deltas, ddof=1) / np.sqrt(len(deltas)))
     return Effect(
         mean, float(np.mean(deltas)), max(error, _MIN_RELATIVE_ERROR * abs(mean)), len(deltas)
@@ -156,19 +156,19 @@ def paired_difference(control: Floats, treated: Floats) -> Effect:
 
 
 def apply_cuped(
-    control: Floats, treated: Floats, before: tuple[Floats, Floats]
+    control: Floats, treatment: Floats, pre_period: tuple[Floats, Floats]
 ) -> tuple[Floats, Floats]:
-    """Reduces variance using each unit's pre-experiment value in ``before``.
+    """Reduces variance using each unit's pre-experiment value in ``pre_period``.
 
     CUPED (Deng, Xu, Kohavi and Walker 2013): ``y - θ (x - mean x)`` with ``θ = cov(x, y) / var x``
     has the same expected difference, and a variance that is smaller by the squared correlation. NaN
     marks a missing ``x``, and that unit is not adjusted.
     """
-    covariate = np.concatenate(before)
+    covariate = np.concatenate(pre_period)
     center = np.nanmean(covariate) if not np.isnan(covariate).all() else 0.0
-    x0, x1 = (np.where(np.isnan(x), 0.0, x - center) for x in before)
+    x0, x1 = (np.where(np.isnan(x), 0.0, x - center) for x in pre_period)
     # Deviations from each arm's own mean, so that the effect does not count as correlation.
-    deviations = [(x - x.mean(), y - y.mean()) for x, y in ((x0, control), (x1, treated))]
+    deviations = [(x - x.mean(), y - y.mean()) for x, y in ((x0, control), (x1, treatment))]
     sum_of_squares = sum(float(x @ x) for x, _ in deviations)
     slope = sum(float(x @ y) for x, y in deviations) / sum_of_squares if sum_of_squares else 0.0
-    return control - slope * x0, treated - slope * x1
+    return control - slope * x0, treatment - slope * x1

@@ -100,14 +100,14 @@ class ArmPair:
     def of(self, segment: str, units: Ints) -> ArmPair:
         """Returns the pair restricted to a segment's units."""
         arms = (self.control, self.treated)
-        control, treated = (arm.take(np.isin(arm.unit, units)) for arm in arms)
-        return replace(self, control=control, treated=treated, segment=segment)
+        control, treatment = (arm.take(np.isin(arm.unit, units)) for arm in arms)
+        return replace(self, control=control, treated=treatment, segment=segment)
 
     def until(self, moment: int) -> ArmPair:
         """Returns the pair restricted to the values available at a timestamp (UTC µs)."""
         arms = (self.control, self.treated)
-        control, treated = (arm.take(arm.known <= moment) for arm in arms)
-        return replace(self, control=control, treated=treated)
+        control, treatment = (arm.take(arm.known <= moment) for arm in arms)
+        return replace(self, control=control, treated=treatment)
 
 
 def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
@@ -115,29 +115,35 @@ def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
     mixture = optimal_mixture(spec.units, spec.alpha)
     effects = [_estimate_effect(pair, spec.shadow) for pair in pairs]
     p_values = [effect.p_value(mixture) for effect in effects if effect is not None]
-    level = fdr_threshold(p_values, spec.alpha)
+    significance_level = fdr_threshold(p_values, spec.alpha)
     return [
-        _build_comparison(p, effect, mixture, level)
+        _build_comparison(p, effect, mixture, significance_level)
         for p, effect in zip(pairs, effects, strict=True)
     ]
 
 
-def _estimate_effect(pair: ArmPair, paired: bool) -> Effect | None:
+def _estimate_effect(pair: ArmPair, is_paired: bool) -> Effect | None:
     """Estimates the treatment effect, or returns None if either arm has too few units."""
-    control, treated = pair.control, pair.treated
-    if paired:
-        _, left, right = np.intersect1d(control.unit, treated.unit, True, return_indices=True)
-        has_enough = len(left) >= MIN_UNITS
-        return paired_difference(control.value[left], treated.value[right]) if has_enough else None
+    control, treatment = pair.control, pair.treated
+    if is_paired:
+        _, control_indices, treatment_indices = np.intersect1d(
+            control.unit, treatment.unit, True, return_indices=True
+        )
+        has_enough_units = len(control_indices) >= MIN_UNITS
+        return (
+            paired_difference(control.value[control_indices], treatment.value[treatment_indices])
+            if has_enough_units
+            else None
+        )
     if min(pair.units) < MIN_UNITS:
         return None
-    weights = (control.weight, treated.weight)
-    unadjusted = difference(control.value, treated.value, weights)
-    if control.before is None or treated.before is None:
-        return unadjusted
-    before = (control.before, treated.before)
-    effect = difference(*apply_cuped(control.value, treated.value, before), weights)
-    return replace(effect, control=unadjusted.control)
+    weights = (control.weight, treatment.weight)
+    raw_effect = difference(control.value, treatment.value, weights)
+    if control.before is None or treatment.before is None:
+        return raw_effect
+    pre_period = (control.before, treatment.before)
+    effect = difference(*apply_cuped(control.value, treatment.value, pre_period), weights)
+    return replace(effect, control=raw_effect.control)
 
 
 def find_imbalanced_pairs(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
@@ -149,7 +155,7 @@ def find_imbalanced_pairs(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Ite
             control=_pre_experiment_values(pair.control),
             treated=_pre_experiment_values(pair.treated),
         )
-        effect = _estimate_effect(baseline, paired=False)
+        effect = _estimate_effect(baseline, is_paired=False)
         if effect is not None and effect.p_value(mixture) < AA_TEST_ALPHA:
             yield pair
 
@@ -163,7 +169,7 @@ def _pre_experiment_values(values: UnitValues) -> UnitValues:
 
 
 def effect_timeline(
-    pair: ArmPair, spec: ExperimentSpec, level: float
+    pair: ArmPair, spec: ExperimentSpec, significance_level: float
 ) -> list[tuple[int, float, float, float]]:
     """Returns the effect over time as (timestamp in UTC µs, difference, low, high) tuples."""
     mixture = optimal_mixture(spec.units, spec.alpha)
@@ -176,7 +182,7 @@ def effect_timeline(
     ):
         effect = _estimate_effect(pair.until(timestamp), spec.shadow)
         if effect is not None:
-            low, high = effect.interval(mixture, level)
+            low, high = effect.interval(mixture, significance_level)
             points.append((int(timestamp), effect.difference, low, high))
     return points
 
@@ -207,8 +213,8 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAsse
 
     A significant regression in any metric results in the verdict "worse".
     """
-    primary, *others = comparisons
-    regressions = [each for each in comparisons if each.verdict == WORSE]
+    primary, *secondary_metrics = comparisons
+    regressions = [comparison for comparison in comparisons if comparison.verdict == WORSE]
     if primary.low is None:
         sizes = " and ".join(f"{n:,}" for n in primary.units)
         text = f"{control} and {arm} have {sizes} units with a value for {primary.metric}"
@@ -221,7 +227,7 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAsse
             f"No difference found yet: with {arm}, {_describe_interval(primary)}.",
         )
     if primary.verdict == BETTER and not regressions:
-        suffix = ", and no other metric is significantly worse" if others else ""
+        suffix = ", and no other metric is significantly worse" if secondary_metrics else ""
         return ArmAssessment(
             arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{suffix}."
         )
@@ -236,8 +242,10 @@ def _describe_interval(comparison: Comparison) -> str:
     assert low is not None
     assert high is not None
     if low > 0 or high < 0:
-        near, far = sorted((abs(low), abs(high)))
+        min_effect, max_effect = sorted((abs(low), abs(high)))
         direction = "higher" if low > 0 else "lower"
-        return f"{metric} is {near:.3g} to {far:.3g} {direction} than in the control arm"
+        return (
+            f"{metric} is {min_effect:.3g} to {max_effect:.3g} {direction} than in the control arm"
+        )
     bounds = f"{abs(low):.3g} lower and {high:.3g} higher"
     return f"{metric} is between {bounds} than in the control arm"

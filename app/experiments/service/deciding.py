@@ -44,14 +44,17 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
         experiment = catalog.get("Experiment", name)
         spec, position = ExperimentSpec.model_validate(experiment.resource.spec), catalog.position()
         deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
-    arms, state = [each.name for each in spec.arms], current_experiment_state(experiment)
-    if arm not in arms:
-        raise BadInput(f"{name} has no arm {arm!r}", did_you_mean(arm, arms, "arms"))
+    arm_names, state = (
+        [arm_spec.name for arm_spec in spec.arms],
+        current_experiment_state(experiment),
+    )
+    if arm not in arm_names:
+        raise BadInput(f"{name} has no arm {arm!r}", did_you_mean(arm, arm_names, "arms"))
     if not state.began:
         raise Conflict(
             f"Experiment/{name} has not started", f"See why: tondo why Experiment/{name}"
         )
-    index = arms.index(arm)
+    index = arm_names.index(arm)
     if spec.arms[index].version is None:
         with platform.gallery() as gallery:
             version = gallery.get(deployment_spec.family, deployment_spec.reference).version
@@ -70,12 +73,12 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
             spec_data = {**deployment.resource.spec, "version": version}
             arguments = apply_arguments([replace(deployment.resource, spec=spec_data)], [])
             metadata = {"actor": whoami(), "planned_at": position, "reason": message}
-            with control(platform, _COMMAND) as commands:
-                commands.ask("apply", {**arguments, **metadata})
+            with control(platform, _COMMAND) as control_service:
+                control_service.ask("apply", {**arguments, **metadata})
     message = f"selected arm {arm} (version {version}): {reason}"
     data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
-    with control(platform, _COMMAND) as commands:
-        commands.ask(
+    with control(platform, _COMMAND) as control_service:
+        control_service.ask(
             "end_experiment", {"name": name, "why": message, "data": data, "actor": whoami()}
         )
     return {
@@ -99,38 +102,40 @@ def adapt(platform: Platform, name: str) -> AdaptedExperiment:
 
 def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     study = load_study(platform, name, None)
-    arms, shares = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
-    unchanged: AdaptedExperiment = {
+    arms, fractions = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
+    unchanged_result: AdaptedExperiment = {
         "experiment": name,
-        "shares": dict(zip(arms, shares, strict=True)),
+        "shares": dict(zip(arms, fractions, strict=True)),
         "best": {},
     }
     try:
         exposures = study.exposures(platform.lake())
     except NotFound:
         if entry_point.is_background:  # do not alert just because there is no traffic yet
-            return unchanged
+            return unchanged_result
         raise
     problem = find_assignment_problem(study, exposures, units_by_arm(study, exposures))
     if problem:
         raise Conflict(problem, f"Run: tondo experiment report {name}")
     metric = study.spec.metrics[0]
     values = measure_arms(platform, study, exposures, metric)
-    if min(len(each.unit) for each in values) < MIN_UNITS:
-        return unchanged
-    means, errors = np.array([mean_and_error(each.value, each.weight) for each in values]).T
-    best = best_probabilities(means if metric.better == "higher" else -means, errors)
-    new_shares = (adapted_shares(best) * sum(shares)).tolist()
-    probabilities = dict(zip(arms, best.tolist(), strict=True))
+    if min(len(arm_values.unit) for arm_values in values) < MIN_UNITS:
+        return unchanged_result
+    means, errors = np.array(
+        [mean_and_error(arm_values.value, arm_values.weight) for arm_values in values]
+    ).T
+    win_probs = best_probabilities(means if metric.better == "higher" else -means, errors)
+    new_fractions = (adapted_shares(win_probs) * sum(fractions)).tolist()
+    probabilities = dict(zip(arms, win_probs.tolist(), strict=True))
     reason = ", ".join(
         f"{arm} has a {p:.0%} probability of being best" for arm, p in probabilities.items()
     )
-    with control(platform, "tondo experiment") as commands:
-        arguments = {"name": name, "shares": new_shares, "why": reason, "actor": whoami()}
-        commands.ask("adapt_experiment", arguments)
+    with control(platform, "tondo experiment") as control_service:
+        arguments = {"name": name, "shares": new_fractions, "why": reason, "actor": whoami()}
+        control_service.ask("adapt_experiment", arguments)
     return {
         "experiment": name,
-        "shares": dict(zip(arms, new_shares, strict=True)),
+        "shares": dict(zip(arms, new_fractions, strict=True)),
         "best": probabilities,
     }
 
@@ -144,6 +149,6 @@ def best_probabilities(means: Floats, errors: Floats) -> Floats:
     return np.bincount(draws.argmax(axis=1), minlength=len(means)) / _NUM_SAMPLES
 
 
-def adapted_shares(best: Floats) -> Floats:
+def adapted_shares(probabilities: Floats) -> Floats:
     """Converts each arm's probability of being best into traffic fractions that sum to 1."""
-    return MIN_ARM_SHARE + (1 - MIN_ARM_SHARE * len(best)) * best
+    return MIN_ARM_SHARE + (1 - MIN_ARM_SHARE * len(probabilities)) * probabilities

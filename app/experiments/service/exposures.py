@@ -63,24 +63,36 @@ def exposures(
     keys = [unit_keys(spine_from_log(log, plan), types) for log in logs]
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
     encoded_keys = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
-    unit = np.asarray(encoded_keys.indices, dtype=np.int64)
-    arm = _concat_ints([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
-    at = _concat_ints([log.column("at").cast(pa.int64()) for log in logs])
-    order = np.lexsort((at, unit))
-    starts = np.unique(unit[order], return_index=True)[1]
-    low, high = (each.reduceat(arm[order], starts) for each in (np.minimum, np.maximum))
-    assigned = arm[order[starts]] if may_change else np.where(low == high, low, -1)
-    return Exposures(tuple(logs), encoded_keys.dictionary, unit, arm, at, order[starts], assigned)
+    unit_ids = np.asarray(encoded_keys.indices, dtype=np.int64)
+    arm_indices = _concat_ints([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
+    timestamps = _concat_ints([log.column("at").cast(pa.int64()) for log in logs])
+    order = np.lexsort((timestamps, unit_ids))
+    starts = np.unique(unit_ids[order], return_index=True)[1]
+    min_arm, max_arm = (
+        ufunc.reduceat(arm_indices[order], starts) for ufunc in (np.minimum, np.maximum)
+    )
+    assigned_arms = (
+        arm_indices[order[starts]] if may_change else np.where(min_arm == max_arm, min_arm, -1)
+    )
+    return Exposures(
+        tuple(logs),
+        encoded_keys.dictionary,
+        unit_ids,
+        arm_indices,
+        timestamps,
+        order[starts],
+        assigned_arms,
+    )
 
 
-def unit_types(by: Sequence[str], plan: ServicePlan) -> dict[str, str]:
+def unit_types(key_columns: Sequence[str], plan: ServicePlan) -> dict[str, str]:
     """Returns the types of the unit key columns. Raises BadInput for an unknown column."""
     columns = {**plan.key_columns, **plan.request_columns}
-    for name in by:
+    for name in key_columns:
         if name not in columns:
             hint = did_you_mean(name, columns, "keys and request fields")
             raise BadInput(f"requests for {plan.name} have no field {name!r}", hint)
-    return {name: columns[name] for name in by or plan.key_columns}
+    return {name: columns[name] for name in key_columns or plan.key_columns}
 
 
 def unit_keys(rows: pa.Table, types: Mapping[str, str]) -> pa.Array:
@@ -101,18 +113,23 @@ def paired_shadow_rows(logs: Sequence[pa.Table], version: int) -> list[pa.Table]
     then not comparable, and are set to null.
     """
     ids, requests = [request_ids(log) for log in logs], [log.column("request_id") for log in logs]
-    current = [pc.equal(log.column("arm"), CURRENT) for log in logs]
-    shadow = [
+    current_masks = [pc.equal(log.column("arm"), CURRENT) for log in logs]
+    shadow_masks = [
         pc.and_(pc.equal(log.column("arm"), SHADOW), pc.equal(log.column("version"), version))
         for log in logs
     ]
-    current_ids, shadow_ids = _filter_values(ids, current), _filter_values(ids, shadow)
-    in_both = [pc.and_(pc.is_in(each, current_ids), pc.is_in(each, shadow_ids)) for each in ids]
+    current_ids, shadow_ids = _filter_values(ids, current_masks), _filter_values(ids, shadow_masks)
+    paired_masks = [
+        pc.and_(pc.is_in(each, current_ids), pc.is_in(each, shadow_ids)) for each in ids
+    ]
     truncated_requests = _filter_values(
-        requests, [pc.and_not(*each) for each in zip(current, in_both, strict=True)]
+        requests, [pc.and_not(*each) for each in zip(current_masks, paired_masks, strict=True)]
     )
-    arms = [pc.or_(*each) for each in zip(current, shadow, strict=True)]
-    rows = [log.filter(pc.and_(*masks)) for log, *masks in zip(logs, in_both, arms, strict=True)]
+    arm_masks = [pc.or_(*each) for each in zip(current_masks, shadow_masks, strict=True)]
+    rows = [
+        log.filter(pc.and_(*masks))
+        for log, *masks in zip(logs, paired_masks, arm_masks, strict=True)
+    ]
     return [_clear_request_metrics(log, truncated_requests) for log in rows if log.num_rows]
 
 
@@ -132,5 +149,5 @@ def _filter_values(
     """Filters each column by its mask and concatenates the results."""
     filtered_columns = (column.filter(mask) for column, mask in zip(columns, masks, strict=True))
     return pa.chunked_array(
-        [c for each in filtered_columns for c in each.chunks], pa.string()
+        [chunk for array in filtered_columns for chunk in array.chunks], pa.string()
     ).combine_chunks()

@@ -65,8 +65,8 @@ def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
 def log_metric_values(exposures: Exposures, metric: MetricSpec, arm: int, now: int) -> UnitValues:
     """Returns each unit's mean of a metric from the prediction log."""
     rows = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
-    unit, value = unit_means(exposures.unit[rows], LOG_METRICS[metric.name](exposures)[rows])
-    return UnitValues(unit, value, exposures.since[unit] + metric.outcome_delay)
+    unit_ids, value = unit_means(exposures.unit[rows], LOG_METRICS[metric.name](exposures)[rows])
+    return UnitValues(unit_ids, value, exposures.since[unit_ids] + metric.outcome_delay)
 
 
 def model_metric_values(
@@ -83,28 +83,30 @@ def model_metric_values(
         rows = np.flatnonzero(mask[indices])
         formula = MEASURES[output_spec.kind][resolve_metric_name(metric, output_spec.kind)]
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
-        unit, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
-        parts = np.split(rows, starts[1:]) if len(unit) else []
-        scores = [formula(outcomes.take(part), output_spec) for part in parts]
-        units.append(unit)
+        unit_ids, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
+        rows_per_unit = np.split(rows, starts[1:]) if len(unit_ids) else []
+        scores = [formula(outcomes.take(unit_rows), output_spec) for unit_rows in rows_per_unit]
+        units.append(unit_ids)
         values.append(np.array([np.nan if v is None else v for v in scores]))
-    unit, value = unit_means(np.concatenate(units), np.concatenate(values))
-    return UnitValues(unit, value, exposures.since[unit] + metric.outcome_delay)
+    unit_ids, value = unit_means(np.concatenate(units), np.concatenate(values))
+    return UnitValues(unit_ids, value, exposures.since[unit_ids] + metric.outcome_delay)
 
 
 def table_metric_values(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
 ) -> UnitValues:
     """Computes each unit's metric from a lake table, before and after its first exposure."""
-    unit, timestamps, values = _read_events(exposures, metric, lake, types)
+    unit_ids, timestamps, values = _read_events(exposures, metric, lake, types)
     window_ends = exposures.since + metric.within
-    complete = np.flatnonzero(window_ends <= now)
-    age = timestamps - exposures.since[unit]
-    value, before = (
-        _aggregate_per_unit(metric, unit[rows], values[rows], len(window_ends))[complete]
+    completed_units = np.flatnonzero(window_ends <= now)
+    age = timestamps - exposures.since[unit_ids]
+    value, pre_period_values = (
+        _aggregate_per_unit(metric, unit_ids[rows], values[rows], len(window_ends))[completed_units]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
     )
-    return UnitValues(complete, value, window_ends[complete], before).take(~np.isnan(value))
+    return UnitValues(completed_units, value, window_ends[completed_units], pre_period_values).take(
+        ~np.isnan(value)
+    )
 
 
 def _read_events(
@@ -115,26 +117,32 @@ def _read_events(
     columns = list(dict.fromkeys(filter(None, [*types, metric.time, metric.column])))
     for name in columns:
         if name not in names:
-            what = f"table {metric.table} has no column {name!r} (required by metric {metric.name})"
-            raise BadInput(what, did_you_mean(name, names, "columns"))
-    since = int(exposures.since.min()) - metric.within
-    rows = lake.scan(metric.table, columns=columns, where=[Condition(metric.time, ">=", since)])
-    unit = pc.index_in(unit_keys(rows, types), exposures.keys)
-    rows, unit = rows.filter(pc.is_valid(unit)), unit.drop_null()
+            message = (
+                f"table {metric.table} has no column {name!r} (required by metric {metric.name})"
+            )
+            raise BadInput(message, did_you_mean(name, names, "columns"))
+    start_time = int(exposures.since.min()) - metric.within
+    rows = lake.scan(
+        metric.table, columns=columns, where=[Condition(metric.time, ">=", start_time)]
+    )
+    unit_ids = pc.index_in(unit_keys(rows, types), exposures.keys)
+    rows, unit_ids = rows.filter(pc.is_valid(unit_ids)), unit_ids.drop_null()
     values = np.ones(rows.num_rows)
     if metric.column:
         values = np.asarray(pc.cast(rows.column(metric.column), pa.float64()), dtype=np.float64)
     timestamps = np.asarray(rows.column(metric.time).cast(pa.int64()), dtype=np.int64)
-    return np.asarray(unit, dtype=np.int64), timestamps, values
+    return np.asarray(unit_ids, dtype=np.int64), timestamps, values
 
 
-def _aggregate_per_unit(metric: MetricSpec, unit: Ints, values: Floats, unit_count: int) -> Floats:
+def _aggregate_per_unit(
+    metric: MetricSpec, unit_ids: Ints, values: Floats, unit_count: int
+) -> Floats:
     is_valid = ~np.isnan(values)
-    unit, values = unit[is_valid], values[is_valid]
-    row_counts = np.bincount(unit, minlength=unit_count).astype(np.float64)
+    unit_ids, values = unit_ids[is_valid], values[is_valid]
+    row_counts = np.bincount(unit_ids, minlength=unit_count).astype(np.float64)
     if metric.per_unit == "any":
         return (row_counts > 0).astype(np.float64)
-    total = np.bincount(unit, values, minlength=unit_count).astype(np.float64)
+    total = np.bincount(unit_ids, values, minlength=unit_count).astype(np.float64)
     if metric.per_unit == "sum":
         return total
     return np.where(row_counts > 0, total / np.maximum(row_counts, 1), np.nan)
@@ -144,8 +152,10 @@ def _in_complete_window(
     exposures: Exposures, metric: MetricSpec, now: int
 ) -> npt.NDArray[np.bool_]:
     """Returns a mask of the rows that fall in their unit's completed observation window."""
-    since = exposures.since[exposures.unit]
-    return (exposures.at < since + metric.within) & (since + metric.outcome_delay <= now)
+    window_starts = exposures.since[exposures.unit]
+    return (exposures.at < window_starts + metric.within) & (
+        window_starts + metric.outcome_delay <= now
+    )
 
 
 def _float_column(exposures: Exposures, column: str) -> Floats:

@@ -28,15 +28,15 @@ def write_report(path: Path, report: ExperimentReport) -> Path:
 
 def report_page(report: ExperimentReport) -> str:
     """Renders a report as HTML."""
-    primary = report["metrics"][0]["metric"] if report["metrics"] else ""
-    page = {
+    primary_metric = report["metrics"][0]["metric"] if report["metrics"] else ""
+    context = {
         **report,
         "looks": _CSS_CLASSES,
         "rows": list(_add_interval_bars(report["metrics"])),
         "segment_rows": list(_add_interval_bars(report["segments"])),
-        "charts": list(_timeline_charts(report, primary)),
+        "charts": list(_timeline_charts(report, primary_metric)),
     }
-    return template(Path(__file__).with_name("page.html")).render(page)
+    return template(Path(__file__).with_name("page.html")).render(context)
 
 
 def _add_interval_bars(

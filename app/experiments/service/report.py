@@ -59,18 +59,18 @@ def report(
     have been logged yet.
     """
     study = load_study(platform, name, until)
-    types = unit_types([segment], study.plan) if segment else {}
+    segment_types = unit_types([segment], study.plan) if segment else {}
     advance("read the prediction log", 0, 3)
     exposures = study.exposures(platform.lake())
-    units = units_by_arm(study, exposures)
-    problem = find_assignment_problem(study, exposures, units)
+    unit_counts = units_by_arm(study, exposures)
+    problem = find_assignment_problem(study, exposures, unit_counts)
     pairs: list[ArmPair] = []
     if not problem:
         advance("measure", 1, 3)
         pairs = list(_arm_pairs(platform, study, exposures))
         # The A/A check: detect arms that already differed before the experiment.
         imbalances = [
-            f"{p.metric.name} of {p.arm}" for p in find_imbalanced_pairs(pairs, study.spec)
+            f"{pair.metric.name} of {pair.arm}" for pair in find_imbalanced_pairs(pairs, study.spec)
         ]
         if imbalances:
             names = f"{' and '.join(imbalances)} already differed from {study.control}"
@@ -80,8 +80,8 @@ def report(
         "model": study.spec.model,
         "from": format_time(int(exposures.at.min())),
         "until": format_time(study.now),
-        "arms": list(_summarize_arms(study, exposures, units)),
-        "sampleRatio": sample_ratio_p_value(study, exposures, units),
+        "arms": list(_summarize_arms(study, exposures, unit_counts)),
+        "sampleRatio": sample_ratio_p_value(study, exposures, unit_counts),
         "decisions": [],
         "metrics": [],
         "segments": [],
@@ -91,18 +91,23 @@ def report(
         result["decisions"] = [ArmAssessment(arm, BROKEN, problem).data() for arm in study.others]
         return result
     advance("compare", 2, 3)
-    segments = _group_by_segment(study, exposures, types) if segment else ()
+    segments = _group_by_segment(study, exposures, segment_types) if segment else ()
     return _add_comparisons(result, study, pairs, list(segments))
 
 
 def _summarize_arms(
-    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+    study: ExperimentStudy, exposures: Exposures, unit_counts: Sequence[int]
 ) -> Iterator[ExperimentArm]:
     version = np.asarray(exposures.column("version"), dtype=np.int64)
-    shares = study.course.shares(study.spec)[-1][1]
-    for index, (arm, share) in enumerate(zip(study.spec.arms, shares, strict=True)):
+    fractions = study.course.shares(study.spec)[-1][1]
+    for index, (arm, fraction) in enumerate(zip(study.spec.arms, fractions, strict=True)):
         versions = np.unique(version[exposures.arm == index]).tolist()
-        yield {"arm": arm.name, "versions": versions, "units": units[index], "share": share}
+        yield {
+            "arm": arm.name,
+            "versions": versions,
+            "units": unit_counts[index],
+            "share": fraction,
+        }
 
 
 def _arm_pairs(
@@ -111,8 +116,8 @@ def _arm_pairs(
     """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
         control, *treatments = measure_arms(platform, study, exposures, metric)
-        for arm, treated in zip(study.others, treatments, strict=True):
-            yield ArmPair(metric, arm, control, treated)
+        for arm, treatment in zip(study.others, treatments, strict=True):
+            yield ArmPair(metric, arm, control, treatment)
 
 
 def measure_arms(
@@ -131,14 +136,21 @@ def measure_arms(
         values = [model_metric_values(exposures, metric, arm, study.now, outcomes) for arm in arms]
     if study.spec.shadow:
         return values
-    by_arm = [each.take(exposures.assigned[each.unit] == arm) for arm, each in enumerate(values)]
-    if not study.course.adapted:
-        return by_arm
-    stable = [
-        each.take(study.has_stable_split(exposures.since[each.unit], each.known)) for each in by_arm
+    values_by_arm = [
+        arm_values.take(exposures.assigned[arm_values.unit] == arm)
+        for arm, arm_values in enumerate(values)
     ]
-    shares = study.shares(exposures.since)
-    return [replace(each, weight=1 / shares[each.unit, arm]) for arm, each in enumerate(stable)]
+    if not study.course.adapted:
+        return values_by_arm
+    stable_values = [
+        arm_values.take(study.has_stable_split(exposures.since[arm_values.unit], arm_values.known))
+        for arm_values in values_by_arm
+    ]
+    fractions = study.shares(exposures.since)
+    return [
+        replace(arm_values, weight=1 / fractions[arm_values.unit, arm])
+        for arm, arm_values in enumerate(stable_values)
+    ]
 
 
 def _labeled_rows(
@@ -161,18 +173,22 @@ def _add_comparisons(
     pairs: Sequence[ArmPair],
     segment_units: Sequence[tuple[str, Ints]],
 ) -> ExperimentReport:
-    metrics = compare(pairs, study.spec)
+    comparisons = compare(pairs, study.spec)
     primary_metric = study.spec.metrics[0].name
-    alpha = fdr_threshold([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
+    alpha = fdr_threshold(
+        [m.p_value for m in comparisons if m.p_value is not None], study.spec.alpha
+    )
     decisions = [
-        decide(arm, study.control, [m for m in metrics if m.arm == arm]) for arm in study.others
+        decide(arm, study.control, [m for m in comparisons if m.arm == arm]) for arm in study.others
     ]
-    segments = compare([pair.of(*part) for part in segment_units for pair in pairs], study.spec)
+    segment_comparisons = compare(
+        [pair.of(*segment) for segment in segment_units for pair in pairs], study.spec
+    )
     return {
         **result,
         "decisions": [decision.data() for decision in decisions],
-        "metrics": [each.data() for each in metrics],
-        "segments": [each.data() for each in segments],
+        "metrics": [comparison.data() for comparison in comparisons],
+        "segments": [comparison.data() for comparison in segment_comparisons],
         "course": {
             p.arm: effect_timeline(p, study.spec, alpha)
             for p in pairs
@@ -182,17 +198,17 @@ def _add_comparisons(
 
 
 def _group_by_segment(
-    study: ExperimentStudy, exposures: Exposures, types: dict[str, str]
+    study: ExperimentStudy, exposures: Exposures, segment_types: dict[str, str]
 ) -> Iterator[tuple[str, Ints]]:
     """Groups units by a field's value in their first request, largest group first."""
-    (name,) = types
+    (name,) = segment_types
     values = pa.concat_arrays(
-        [unit_keys(spine_from_log(log, study.plan), types) for log in exposures.logs]
+        [unit_keys(spine_from_log(log, study.plan), segment_types) for log in exposures.logs]
     )
     encoded_values = values.take(pa.array(exposures.first)).dictionary_encode()
     codes = np.asarray(encoded_values.indices.fill_null(-1), dtype=np.int64)
-    count = np.bincount(codes[codes >= 0], minlength=len(encoded_values.dictionary))
-    for code in np.argsort(-count, kind="stable")[:_MAX_SEGMENTS].tolist():
+    segment_sizes = np.bincount(codes[codes >= 0], minlength=len(encoded_values.dictionary))
+    for code in np.argsort(-segment_sizes, kind="stable")[:_MAX_SEGMENTS].tolist():
         yield f"{name}={encoded_values.dictionary[code]}", np.flatnonzero(codes == code)
 
 
@@ -205,26 +221,26 @@ def units_by_arm(study: ExperimentStudy, exposures: Exposures) -> list[int]:
 
 
 def sample_ratio_p_value(
-    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+    study: ExperimentStudy, exposures: Exposures, unit_counts: Sequence[int]
 ) -> float | None:
     """Returns the sample ratio mismatch p-value, or None for a shadow experiment."""
     if study.spec.shadow:
         return None
-    return sample_ratio(units, study.shares(exposures.since).sum(axis=0).tolist())
+    return sample_ratio(unit_counts, study.shares(exposures.since).sum(axis=0).tolist())
 
 
 def find_assignment_problem(
-    study: ExperimentStudy, exposures: Exposures, units: Sequence[int]
+    study: ExperimentStudy, exposures: Exposures, unit_counts: Sequence[int]
 ) -> str:
     """Returns the reason the traffic assignment is invalid, or "" if it is valid."""
-    p_value = sample_ratio_p_value(study, exposures, units)
+    p_value = sample_ratio_p_value(study, exposures, unit_counts)
     if p_value is None:
         return ""
     mixed_fraction = float(np.mean(exposures.assigned < 0))
     if mixed_fraction > _MAX_MIXED_FRACTION:
         return f"The assignment is broken: {mixed_fraction:.1%} of units were in multiple arms."
     if p_value < SAMPLE_RATIO_ALPHA:
-        arms = zip(study.spec.arms, units, strict=True)
+        arms = zip(study.spec.arms, unit_counts, strict=True)
         counts = ", ".join(f"{arm.name} has {count:,} units" for arm, count in arms)
         return (
             f"The assignment is broken: {counts}, which does not match the traffic split. Units "

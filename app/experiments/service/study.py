@@ -69,29 +69,32 @@ class ExperimentStudy:
         """The columns that identify a unit, with their types."""
         return unit_types(self.spec.by, self.plan)
 
-    def shares(self, since: Ints) -> Floats:
+    def shares(self, exposure_times: Ints) -> Floats:
         """Returns each arm's traffic fraction at the time of each unit's first exposure."""
-        times, shares = zip(*self.course.shares(self.spec), strict=True)
-        index = np.searchsorted(np.array(times), since, side="right") - 1
-        return np.array(shares)[np.maximum(index, 0)]
+        times, fractions = zip(*self.course.shares(self.spec), strict=True)
+        index = np.searchsorted(np.array(times), exposure_times, side="right") - 1
+        return np.array(fractions)[np.maximum(index, 0)]
 
-    def has_stable_split(self, since: Ints, until: Ints) -> npt.NDArray[np.bool_]:
+    def has_stable_split(self, start_times: Ints, end_times: Ints) -> npt.NDArray[np.bool_]:
         """Returns a mask of the intervals during which the traffic split did not change."""
-        changes = np.array([time for time, _ in self.course.adapted])
-        before = np.searchsorted(changes, since, side="right")
-        return np.asarray(before == np.searchsorted(changes, until))
+        change_times = np.array([time for time, _ in self.course.adapted])
+        prior_changes = np.searchsorted(change_times, start_times, side="right")
+        return np.asarray(prior_changes == np.searchsorted(change_times, end_times))
 
     def exposures(self, lake: Lake) -> Exposures:
         """Reads the exposures from the prediction log. Raises NotFound if there are none yet."""
-        arms, ends = arm_labels(self.name, self.spec), (self.spec.stop, self.course.ended, self.now)
-        where = [
+        arms, end_times = (
+            arm_labels(self.name, self.spec),
+            (self.spec.stop, self.course.ended, self.now),
+        )
+        filters = [
             Condition("at", ">=", max(self.spec.start or 0, self.course.began)),
-            Condition("at", "<", min(end for end in ends if end)),
+            Condition("at", "<", min(end for end in end_times if end)),
             Condition("service", "==", self.plan.name),
             Condition("arm", "in", arms),
         ]
         tables = prediction_tables(lake, table_name(self.family))
-        scans = (lake.scan(table, columns=_LOG_COLUMNS, where=where) for table in tables)
+        scans = (lake.scan(table, columns=_LOG_COLUMNS, where=filters) for table in tables)
         logs = [log for log in scans if log.num_rows]
         if self.spec.shadow:
             logs = paired_shadow_rows(logs, self.course.versions[1].version)

@@ -30,32 +30,37 @@ def plan_monitor_changes(
     Default monitors use the replicas' histograms, so they are cheap. A declared monitor watches the
     champion, and replaces only the champion's default monitor.
     """
-    declared = {
+    monitored_versions = {
         (m.resource.spec["family"], CHAMPION)
         for m in monitors
         if not is_default_monitor(m.resource)
     }
-    defaults = {m.resource.name: m for m in monitors if is_default_monitor(m.resource)}
-    used_names = {m.resource.name for m in monitors} - defaults.keys()
-    by_version: dict[tuple[str, int | str], Resource] = {}
+    default_monitors = {m.resource.name: m for m in monitors if is_default_monitor(m.resource)}
+    used_names = {m.resource.name for m in monitors} - default_monitors.keys()
+    deployment_by_version: dict[tuple[str, int | str], Resource] = {}
     # If several deployments serve the same version, prefer the one that already has a monitor.
     for deployment in sorted(
-        deployments, key=lambda each: default_monitor_name(each.name) in defaults
+        deployments, key=lambda resource: default_monitor_name(resource.name) in default_monitors
     ):
         spec = DeploymentSpec.model_validate(deployment.spec)
         key = spec.family, spec.reference
-        if key not in declared and default_monitor_name(deployment.name) not in used_names:
-            by_version[key] = deployment
+        if (
+            key not in monitored_versions
+            and default_monitor_name(deployment.name) not in used_names
+        ):
+            deployment_by_version[key] = deployment
     targets = {
-        default_monitor_name(deployment.name): deployment for deployment in by_version.values()
+        default_monitor_name(deployment.name): deployment
+        for deployment in deployment_by_version.values()
     }
     changes: list[Put | Delete] = [
-        Delete("Monitor", name, stored.version)
-        for name, stored in defaults.items()
-        if name not in targets or targets[name].spec["family"] != stored.resource.spec["family"]
+        Delete("Monitor", name, stored_monitor.version)
+        for name, stored_monitor in default_monitors.items()
+        if name not in targets
+        or targets[name].spec["family"] != stored_monitor.resource.spec["family"]
     ]
     for name, deployment in targets.items():
-        if name not in defaults:
+        if name not in default_monitors:
             fields = {"family": deployment.spec["family"], "rows": "served"}
             monitor = make(
                 "Monitor", name, fields, project=deployment.project, labels=DEFAULT_MONITOR_LABELS

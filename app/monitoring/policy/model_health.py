@@ -57,10 +57,14 @@ def assess_version(
     yield HealthFinding(
         "owner", bool(owner), owner or "no owner is set", "Set an owner for the model's project."
     )
-    primary, name = version.primary, version.primary_metric
-    text = "no test metric recorded" if primary is None else f"{name} {primary:.4g} on test rows"
+    metric_value, metric_name = version.primary, version.primary_metric
+    text = (
+        "no test metric recorded"
+        if metric_value is None
+        else f"{metric_name} {metric_value:.4g} on test rows"
+    )
     yield HealthFinding(
-        "evaluation", primary is not None, text, "Retrain the model with a test period."
+        "evaluation", metric_value is not None, text, "Retrain the model with a test period."
     )
     gate_summary = gate_failure or "all training gates passed"
     yield HealthFinding(
@@ -70,10 +74,13 @@ def assess_version(
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
         problem = "the training set was deleted" if is_clean else "trained with uncommitted code"
-        is_good = is_clean and is_rebuildable
+        is_reproducible = is_clean and is_rebuildable
         summary = f"commit {lineage.commit[:12]} and the training set are available"
         yield HealthFinding(
-            "origin", is_good, summary if is_good else problem, "Commit the code and retrain."
+            "origin",
+            is_reproducible,
+            summary if is_reproducible else problem,
+            "Commit the code and retrain.",
         )
     if version.expires_at is not None:
         is_valid = version.expires_at > now
@@ -89,7 +96,7 @@ def assess_deployment(
     problems = ", ".join(
         f"Monitor/{n} is {p}" for n, p in phases.items() if p in ("Drifted", "Stale")
     )
-    unchecked = ", ".join(
+    unchecked_monitors = ", ".join(
         f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady"
     )
     if not phases:
@@ -99,8 +106,8 @@ def assess_deployment(
     else:
         yield HealthFinding(
             "drift",
-            not (problems or unchecked),
-            problems or unchecked or "no drift",
+            not (problems or unchecked_monitors),
+            problems or unchecked_monitors or "no drift",
             "Run tondo why.",
         )
     checked_at, mismatches = facts.checked or (0, 0)
@@ -113,13 +120,22 @@ def assess_deployment(
         f"Run tondo features check {service}",
     )
     if facts.spent is not None:
-        remaining = max(1 - facts.spent, 0.0)
-        text = f"{remaining:.0%} of the error budget is left"
-        yield HealthFinding("promise", remaining > 0, text, "Run tondo slo.")
+        budget_left = max(1 - facts.spent, 0.0)
+        text = f"{budget_left:.0%} of the error budget is left"
+        yield HealthFinding("promise", budget_left > 0, text, "Run tondo slo.")
     if facts.tier in FROZEN_TIERS:
         safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
-        missing = " and no ".join(name for name, is_set in safeguards.items() if not is_set)
-        text = f"no {missing} configured" if missing else "rollout and fallback are configured"
+        missing_safeguards = " and no ".join(
+            name for name, is_set in safeguards.items() if not is_set
+        )
+        text = (
+            f"no {missing_safeguards} configured"
+            if missing_safeguards
+            else "rollout and fallback are configured"
+        )
         yield HealthFinding(
-            "safeguards", not missing, text, "Set a rollout and a fallback in the deployment."
+            "safeguards",
+            not missing_safeguards,
+            text,
+            "Set a rollout and a fallback in the deployment.",
         )

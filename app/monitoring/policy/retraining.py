@@ -73,11 +73,11 @@ def decide(
         return Hold(f"none of {evidence.compared} columns drifted")
     suffix = f" and {len(evidence.drifted) - 3} more" if len(evidence.drifted) > 3 else ""
     names = f"{', '.join(evidence.drifted[:3])}{suffix}"
-    drift = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
+    drift_summary = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
     if evidence.share < policy.min_share:
-        return Hold(f"{drift}, below the policy's threshold of {policy.min_share:.0%}")
+        return Hold(f"{drift_summary}, below the policy's threshold of {policy.min_share:.0%}")
     limit_reason = rate_limit_reason(history, policy, now)
-    return Hold(f"{drift}, but {limit_reason}") if limit_reason else Retrain(drift)
+    return Hold(f"{drift_summary}, but {limit_reason}") if limit_reason else Retrain(drift_summary)
 
 
 def rate_limit_reason(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:
@@ -86,15 +86,18 @@ def rate_limit_reason(history: Sequence[int], policy: RetrainingPolicy, now: int
     ``history`` holds the times of earlier actions (UTC µs). Times over a day in the future are
     ignored, since they mean that the clock was set back.
     """
-    history = [at for at in history if at <= now + days(1)]
-    last = max(history, default=None)
-    if last is not None and now - last < policy.cool_down:
-        elapsed_h, remaining_h = (now - last) / HOUR, (policy.cool_down - (now - last)) / HOUR
+    history = [timestamp for timestamp in history if timestamp <= now + days(1)]
+    last_action_at = max(history, default=None)
+    if last_action_at is not None and now - last_action_at < policy.cool_down:
+        elapsed_h, remaining_h = (
+            (now - last_action_at) / HOUR,
+            (policy.cool_down - (now - last_action_at)) / HOUR,
+        )
         return (
             f"the last action was {elapsed_h:.1f} h ago: "
             f"cooling down for another {remaining_h:.1f} h"
         )
-    recent_count = sum(1 for at in history if now - at < policy.window)
+    recent_count = sum(1 for timestamp in history if now - timestamp < policy.window)
     if recent_count >= policy.budget:
         window = f"{policy.window / DAY:.0f} d"
         return f"{recent_count} actions in {window} have used up the budget of {policy.budget}"

@@ -54,9 +54,9 @@ def check_monitor(
     except Exception as error:
         if acts:  # otherwise the failure would appear only in the job's log
             failures = int(old_detail.get("failures") or 0) + 1
-            with control(platform, _COMMAND) as commands:
+            with control(platform, _COMMAND) as control_service:
                 record_failure(
-                    commands, name, failure_of(error).why, platform.clock.now(), failures
+                    control_service, name, failure_of(error).why, platform.clock.now(), failures
                 )
         raise
     rules: dict[str, DriftRuleDecision] = {
@@ -79,44 +79,48 @@ def _apply_decisions(
 
     Returns the run id, or "" if no run started. ``old_detail`` is the previous status detail.
     """
-    unconfirmed = _unconfirmed_drift(results(platform.home, result.monitor), result)
-    save_result(platform.home, result, unconfirmed)
+    unconfirmed_columns = _unconfirmed_drift(results(platform.home, result.monitor), result)
+    save_result(platform.home, result, unconfirmed_columns)
     alert = drift_alert_text(result, decisions)
-    if not alert and unconfirmed:
+    if not alert and unconfirmed_columns:
         alert = old_detail.get("alert") or ""  # an inconclusive check leaves the alert open
 
-    def record(run: str, alert: str) -> None:
-        with control(platform, _COMMAND) as commands:
-            record_drift_result(commands, result, run, platform.clock.now(), alert, decisions)
+    def record_result(run_id: str, alert: str) -> None:
+        with control(platform, _COMMAND) as control_service:
+            record_drift_result(
+                control_service, result, run_id, platform.clock.now(), alert, decisions
+            )
 
-    record("", alert)  # record the drift even if its run cannot start
+    record_result("", alert)  # record the drift even if its run cannot start
     try:
-        run = start_retraining(result, decisions, partial(start_or_run_locally, platform))
+        run_id = start_retraining(result, decisions, partial(start_or_run_locally, platform))
     except Exception as error:
         reason = failure_of(error).why
-        record("", f"{result.text}; retraining failed: {reason}")
+        record_result("", f"{result.text}; retraining failed: {reason}")
         if is_transient(error):  # so that the check is repeated soon, not after its interval
             failures = int(old_detail.get("failures") or 0) + 1
-            with control(platform, _COMMAND) as commands:
-                record_failure(commands, result.monitor, reason, platform.clock.now(), failures)
+            with control(platform, _COMMAND) as control_service:
+                record_failure(
+                    control_service, result.monitor, reason, platform.clock.now(), failures
+                )
         raise
-    if run:
-        record(run, alert)
-    return run
+    if run_id:
+        record_result(run_id, alert)
+    return run_id
 
 
 def _unconfirmed_drift(history: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
     """Returns previously drifted columns and segments that now have too few rows to compare."""
     if not history or history[-1]["version"] != result.version:
         return []
-    last, skipped = history[-1], set(result.report.skipped)
-    was_stale = any(source["stale"] for source in last.get("freshness", ()))
+    last_check, skipped_columns = history[-1], set(result.report.skipped)
+    was_stale = any(source["stale"] for source in last_check.get("freshness", ()))
     # While a source was stale, the alert was for staleness rather than drift.
-    names = [] if was_stale else [*last["drifted"], *last.get("unconfirmed", ())]
+    names = [] if was_stale else [*last_check["drifted"], *last_check.get("unconfirmed", ())]
     return sorted(
         name
         for name in set(names)
-        if not result.evidence.compared or skipped & {name, name.partition(" of ")[2]}
+        if not result.evidence.compared or skipped_columns & {name, name.partition(" of ")[2]}
     )
 
 
@@ -129,13 +133,13 @@ def start_retraining(
     """
     for rule, decision in decisions.items():
         if isinstance(decision, Retrain):
-            run = new_run_id(result.family)
+            run_id = new_run_id(result.family)
             reason, trigger = run_reason(rule, decision), f"Rule/{rule}"
             request = RunRequest(
-                result.family, {}, promote=True, run_id=run, why=reason, by=trigger
+                result.family, {}, promote=True, run_id=run_id, why=reason, by=trigger
             )
             train(replace(request, if_new=True))
-            return run
+            return run_id
     return ""
 
 
@@ -145,7 +149,9 @@ def drift_alert_text(result: DriftResult, decisions: Mapping[str, Decision]) -> 
     A monitor without rules alerts on any drift.
     """
     evidence = result.evidence
-    has_alert = any(isinstance(each, Hold) and each.alert for each in decisions.values())
+    has_alert = any(
+        isinstance(decision, Hold) and decision.alert for decision in decisions.values()
+    )
     if not (has_alert if decisions else evidence.stale or evidence.drifted):
         return ""
     if evidence.stale:
@@ -154,9 +160,9 @@ def drift_alert_text(result: DriftResult, decisions: Mapping[str, Decision]) -> 
 
 
 def record_drift_result(
-    commands: Control,
+    control_service: Control,
     result: DriftResult,
-    run: str,
+    run_id: str,
     now: int,
     alert: str = "",
     decisions: Mapping[str, Decision] | None = None,
@@ -172,23 +178,23 @@ def record_drift_result(
         warning = f"no recent events from {sources}, so the drift may be caused by missing data"
         advice = f"check the ingest job or stream workers for {sources}: tondo status"
         condition = replace(condition, message=f"{warning}. {result.text}", operator_message=advice)
-    detail = {"at": now, "rows": result.rows, "version": result.version, "run": run or None}
+    detail = {"at": now, "rows": result.rows, "version": result.version, "run": run_id or None}
     detail |= {"alert": alert or None, "problem": None, "failures": None}
     rules = {
         name: (isinstance(decision, Retrain) or decision.alert, decision.why)
         for name, decision in (decisions or {}).items()
     }
     status = serialize_status(Status(0, phase, (condition,), detail))
-    commands.ask("record_check", {"name": result.monitor, "status": status, "rules": rules})
+    control_service.ask("record_check", {"name": result.monitor, "status": status, "rules": rules})
 
 
 def record_failure(
-    commands: Control, monitor: str, reason: str, now: int, failures: int = 1
+    control_service: Control, monitor: str, reason: str, now: int, failures: int = 1
 ) -> None:
     """Records a failed check and the consecutive failure count. Any alert stays open."""
     detail = {"at": now, "problem": reason, "failures": failures}
     status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, reason),), detail)
-    commands.ask(
+    control_service.ask(
         "record_check", {"name": monitor, "status": serialize_status(status), "rules": None}
     )
 
@@ -201,10 +207,10 @@ def _phase(result: DriftResult) -> str:
     return DRIFTED if result.evidence.drifted else STEADY
 
 
-def save_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
+def save_result(home: Home, result: DriftResult, unconfirmed_columns: Sequence[str] = ()) -> None:
     """Appends a result to the monitor's history, including columns with unconfirmed drift."""
-    data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
-    if not unconfirmed:
+    data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed_columns)}
+    if not unconfirmed_columns:
         del data["unconfirmed"]
     path = _history_path(home, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)

@@ -40,8 +40,8 @@ def _cycle_lengths(request: RequestPlan) -> dict[str, float]:
     cycles: dict[str, float] = {}
     for name, expr in request.derived:
         inputs = expr.names()
-        fields = [each for each in inputs if each not in cycles]
-        if any(request.schema.get(each) != "time" for each in fields):
+        fields = [input_name for input_name in inputs if input_name not in cycles]
+        if any(request.schema.get(input_name) != "time" for input_name in fields):
             continue
         lengths = [
             _CYCLES[node.op]
@@ -50,7 +50,7 @@ def _cycle_lengths(request: RequestPlan) -> dict[str, float]:
             # The month or year of a field, such as a date of birth, does not follow the clock.
             if uses_query_time(node) or _CYCLES[node.op] <= _CYCLES["weekday"]
         ]
-        lengths += [cycles[each] for each in inputs if each in cycles]
+        lengths += [cycles[input_name] for input_name in inputs if input_name in cycles]
         if lengths and not (fields and uses_query_time(expr)):
             cycles[f"@{name}"] = max(lengths)
     return cycles

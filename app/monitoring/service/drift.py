@@ -98,14 +98,14 @@ class DriftResult:
     def evidence(self) -> DriftEvidence:
         """The summary that the retraining policy uses to make its decision."""
         # Omit entity keys, because these names are stored permanently in the run's history.
-        drifted = tuple(
-            f"{each.feature} for one {each.segment.partition('=')[0]}"
-            if self.is_by_key and each.segment
-            else each.name
-            for each in self.report.drifted
+        drifted_columns = tuple(
+            f"{entry.feature} for one {entry.segment.partition('=')[0]}"
+            if self.is_by_key and entry.segment
+            else entry.name
+            for entry in self.report.drifted
         )
-        stale = tuple(each.source for each in self.freshness if each.stale)
-        return DriftEvidence(len(self.report.features), drifted, stale)
+        stale_sources = tuple(entry.source for entry in self.freshness if entry.stale)
+        return DriftEvidence(len(self.report.features), drifted_columns, stale_sources)
 
     @property
     def text(self) -> str:
@@ -125,11 +125,13 @@ class DriftResult:
         text = f"{prefix}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
         if self.evidence.drifted:
             text += f": {self._format_drift()}"
-        novel = (each for each in self.report.features if each.novelty and not each.segment)
-        if reasons := [f"{each.feature} has {each.novelty}" for each in novel]:
+        novel_features = (
+            drift for drift in self.report.features if drift.novelty and not drift.segment
+        )
+        if reasons := [f"{drift.feature} has {drift.novelty}" for drift in novel_features]:
             text += f"; {_join_names(reasons)}"
-        if skipped := len(self.report.skipped):
-            text += f"; {skipped} more columns or segments had too few rows to compare"
+        if skipped_count := len(self.report.skipped):
+            text += f"; {skipped_count} more columns or segments had too few rows to compare"
         return text
 
     def _format_drift(self) -> str:
@@ -171,12 +173,12 @@ class DriftResult:
 
 
 def _join_names(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-    return ", ".join(names[:_MAX_NAMES]) + more
+    suffix = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return ", ".join(names[:_MAX_NAMES]) + suffix
 
 
 def check_drift(
-    platform: Platform, monitor: str, window: Window, advance: ProgressCallback
+    platform: Platform, monitor: str, window: Window, on_progress: ProgressCallback
 ) -> DriftResult:
     """Compares a window's features and scores with the monitored version's training data.
 
@@ -188,7 +190,7 @@ def check_drift(
         with platform.gallery() as gallery:
             version, remarks = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
-    advance("read", 0, 2)
+    on_progress("read", 0, 2)
     string_columns = [
         name for name in indirect_string_columns(package) if _is_monitored(name, spec)
     ]
@@ -197,12 +199,12 @@ def check_drift(
     read_rows = cache(partial(_read_window, platform, package, version.version, spec, window))
     uses_histograms = spec.rows == "served" and not spec.segment
     counts: InputHistograms | None = None
-    missing, report = "", None
+    coverage_warning, report = "", None
     if uses_histograms:
-        counts, missing = input_histograms(platform, version.digest, window)
+        counts, coverage_warning = input_histograms(platform, version.digest, window)
     if counts is not None:
-        calendar = _skipped_calendar_columns(package, spec, counts.end - counts.start)
-        report = compare_counts(package, counts, spec, calendar)
+        calendar_features = _skipped_calendar_columns(package, spec, counts.end - counts.start)
+        report = compare_counts(package, counts, spec, calendar_features)
     if counts is not None and report is not None:
         rows, actual_window = counts.rows, (counts.start, counts.end)
     else:
@@ -210,19 +212,19 @@ def check_drift(
         rows, actual_window = table.num_rows, window
         if uses_histograms:
             remarks.append("inputs were read from the prediction log, which omits /v2 requests")
-        advance("compare", 1, 2)
+        on_progress("compare", 1, 2)
         if spec.segment:
-            folder, id = platform.home.training_sets, version.lineage.training_set
-            training_rows = reference_rows(folder, id, _column_name(spec.segment))
-        calendar = _skipped_calendar_columns(
+            folder, set_id = platform.home.training_sets, version.lineage.training_set
+            training_rows = reference_rows(folder, set_id, _column_name(spec.segment))
+        calendar_features = _skipped_calendar_columns(
             package, spec, int(np.ptp(micros(table[time_column]))) if rows else 0
         )
-        report = compare_rows(package, table, spec, training_rows, calendar)
+        report = compare_rows(package, table, spec, training_rows, calendar_features)
     freshness: tuple[Freshness, ...] = ()
     if spec.freshness is not None:
         sources = (view.view.source for view in package.plan.views)
         freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
-    advance("done", 2, 2)
+    on_progress("done", 2, 2)
     omissions = remarks if spec.rows == "served" else []
     if string_columns and rows:
         try:
@@ -234,11 +236,11 @@ def check_drift(
             )
         except NotFound as error:
             omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
-    if calendar and rows:
-        omissions.append(f"the time range is too short to compare {_join_names(calendar)}")
+    if calendar_features and rows:
+        omissions.append(f"the time range is too short to compare {_join_names(calendar_features)}")
     if report.score_failure:
         omissions.append(f"scores could not be computed: {report.score_failure}")
-    is_by_key = spec.segment in package.plan.key_columns
+    is_segmented_by_key = spec.segment in package.plan.key_columns
     return DriftResult(
         monitor,
         spec.family,
@@ -247,8 +249,8 @@ def check_drift(
         rows,
         report,
         freshness,
-        missing,
-        is_by_key,
+        coverage_warning,
+        is_segmented_by_key,
         tuple(omissions),
     )
 
@@ -271,16 +273,16 @@ def compare_counts(
     Returns None if a monitored column has no histogram. Raises BadInput if a pattern matches no
     column.
     """
-    reference, window = _reference_histograms(package, spec, exclude), {}
+    reference, window_histograms = _reference_histograms(package, spec, exclude), {}
     if inputs.counts and not reference.keys() <= inputs.counts.keys():
         return None
     for name, histogram in reference.items():
-        window[name] = (
+        window_histograms[name] = (
             histogram_from_counts(histogram, inputs.counts[name].tolist())
             if inputs.counts
             else histogram.count(np.empty(0))
         )
-    return compare(reference, window, _drift_policy(spec))
+    return compare(reference, window_histograms, _drift_policy(spec))
 
 
 def compare_rows(
@@ -307,7 +309,7 @@ def compare_rows(
         failure = f"the model fails for some rows{cause[0] if cause else ''}"
         return replace(report, score_failure=failure)
     categories = text_outputs(package.manifest.columns)
-    window = {
+    window_histograms = {
         name: bins.count(
             scores[name]
             if name in scores
@@ -316,7 +318,7 @@ def compare_rows(
         for name, bins in reference.items()
     }
     if train_rows is None:
-        return compare(reference, window, _drift_policy(spec))
+        return compare(reference, window_histograms, _drift_policy(spec))
     columns = [name for name in reference if not _is_score(name)]
     baselines, windows = segment_histograms(
         train_rows,
@@ -326,7 +328,7 @@ def compare_rows(
         coded=[name for name in columns if reference[name].codes],
     )
     return check_segments(
-        {"": reference, **baselines}, {"": window, **windows}, _drift_policy(spec)
+        {"": reference, **baselines}, {"": window_histograms, **windows}, _drift_policy(spec)
     )
 
 
@@ -380,12 +382,15 @@ def _matches(name: str, pattern: str) -> bool:
     return name == pattern or fnmatchcase(name.partition("[")[0], pattern)
 
 
-def rules_for_monitor(stored: Iterable[StoredResource], monitor: str) -> dict[str, RuleSpec]:
+def rules_for_monitor(
+    stored_resources: Iterable[StoredResource], monitor: str
+) -> dict[str, RuleSpec]:
     """Returns the drift rules that apply to a monitor, by name.
 
-    ``stored`` must include both the rules and the resources that their label selectors match.
+    ``stored_resources`` must include both the rules and the resources that their label selectors
+    match.
     """
-    resources = {each.resource.address: each.resource for each in stored}
+    resources = {entry.resource.address: entry.resource for entry in stored_resources}
     scope, rules = FamilyScope(), {}
     monitor_resource = resources.get(f"Monitor/{monitor}")
     if monitor_resource is not None and is_default_monitor(monitor_resource):
@@ -406,19 +411,20 @@ def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Decisio
     with platform.catalog() as catalog:
         labeled_kinds = ("Deployment", "ModelFamily", "Monitor", "Project")
         runs = catalog.list_by_prefix("Run", f"{result.family}-")
-        stored = (*catalog.list("Rule", *labeled_kinds), *runs)
+        stored_resources = (*catalog.list("Rule", *labeled_kinds), *runs)
     now = platform.clock.now()
-    rules = rules_for_monitor(stored, result.monitor)
+    rules = rules_for_monitor(stored_resources, result.monitor)
     decisions = {
-        n: apply_rule(spec, result, run_start_times(stored, n), now) for n, spec in rules.items()
+        n: apply_rule(spec, result, run_start_times(stored_resources, n), now)
+        for n, spec in rules.items()
     }
-    is_retraining = any(isinstance(each, Retrain) for each in decisions.values())
+    is_retraining = any(isinstance(rule_decision, Retrain) for rule_decision in decisions.values())
     quota_error = TrainingQuotas(platform).over(result.family) if is_retraining else ""
     return {
-        name: Hold(f"{each.why}; but {quota_error}")
-        if quota_error and isinstance(each, Retrain)
-        else each
-        for name, each in decisions.items()
+        name: Hold(f"{rule_decision.why}; but {quota_error}")
+        if quota_error and isinstance(rule_decision, Retrain)
+        else rule_decision
+        for name, rule_decision in decisions.items()
     }
 
 
@@ -445,9 +451,9 @@ def run_reason(rule: str, decision: Decision) -> str:
     return f"Rule/{rule}: {decision.why}"
 
 
-def run_start_times(stored: Iterable[StoredResource], rule: str) -> list[int]:
+def run_start_times(stored_resources: Iterable[StoredResource], rule: str) -> list[int]:
     """Returns the start times (UTC µs) of the runs that a rule triggered."""
-    runs = [each for each in stored if each.resource.kind == "Run"]
+    runs = [entry for entry in stored_resources if entry.resource.kind == "Run"]
     prefix = f"Rule/{rule}: "
     return [r.created_at for r in runs if str(r.resource.spec.get("why", "")).startswith(prefix)]
 
@@ -463,8 +469,8 @@ def _read_window(
     model, lake = load_project_model(platform, model_file(platform, spec.family)), platform.lake()
     plan, time_column, (start, end) = package.plan, model.spine.time, window
     rows = spine_table(model, lake)
-    in_window = [Condition(time_column, ">=", start), Condition(time_column, "<", end)]
-    spine = rows.scan(rows.latest(), spine_columns(model, [plan]), in_window)
+    time_filters = [Condition(time_column, ">=", start), Condition(time_column, "<", end)]
+    spine = rows.scan(rows.latest(), spine_columns(model, [plan]), time_filters)
     return join_table(
         plan, lake, build_spine(model, spine, [plan]), time_column=time_column
     ), time_column
@@ -473,8 +479,8 @@ def _read_window(
 def _score_rows(package: Package, rows: pa.Table) -> dict[str, Any]:
     """Scores the rows and returns one column per model output."""
     scores = score_table("the model", package, package.open_runtime(), rows)
-    parts = package.manifest.answer.series(scores)
-    return {score_name(part): values for part, values in parts.items()}
+    scores_by_output = package.manifest.answer.series(scores)
+    return {score_name(output_name): values for output_name, values in scores_by_output.items()}
 
 
 def _is_score(name: str) -> bool:

@@ -29,19 +29,19 @@ class Freshness:
 
     def data(self) -> SourceFreshness:
         """Returns the result as JSON-serializable data."""
-        newest = None if self.newest is None else format_time(self.newest)
-        return {"source": self.source, "newest": newest, "stale": self.stale}
+        latest_arrival = None if self.newest is None else format_time(self.newest)
+        return {"source": self.source, "newest": latest_arrival, "stale": self.stale}
 
 
 def check_freshness(
-    lake: Lake, sources: Iterable[Source], at: int, max_age: int
+    lake: Lake, sources: Iterable[Source], as_of: int, max_age: int
 ) -> list[Freshness]:
-    """Returns each source's freshness at time ``at``, looking back up to ``max_age`` µs."""
-    newest: dict[str, int | None] = {}
+    """Returns each source's freshness at time ``as_of``, looking back up to ``max_age`` µs."""
+    latest_arrivals: dict[str, int | None] = {}
     for source in sources:
-        if source.name not in newest:
+        if source.name not in latest_arrivals:
             column, events = source.available_at, events_of(source, lake)
-            recent = (Condition(column, ">=", at - max_age), Condition(column, "<", at))
-            times = events.scan(events.latest(), [column], recent).column(column)
-            newest[source.name] = pc.max(times.cast(pa.int64())).as_py()
-    return [Freshness(name, time) for name, time in newest.items()]
+            time_filters = (Condition(column, ">=", as_of - max_age), Condition(column, "<", as_of))
+            times = events.scan(events.latest(), [column], time_filters).column(column)
+            latest_arrivals[source.name] = pc.max(times.cast(pa.int64())).as_py()
+    return [Freshness(name, time) for name, time in latest_arrivals.items()]

@@ -27,7 +27,9 @@ def indirect_string_columns(package: Package) -> list[str]:
     inputs = {name for column in columns for name in column.expr.names()}
     inputs -= package.baseline().features.keys()
     return [
-        out.column for out in package.plan.outputs if out.column in inputs and out.dtype == TEXT
+        output.column
+        for output in package.plan.outputs
+        if output.column in inputs and output.dtype == TEXT
     ]
 
 
@@ -47,9 +49,9 @@ def compare_string_columns(
 def _training_rows(folder: Path, names: Sequence[str]) -> pa.Table:
     try:
         training_set = load_training_set(folder)
-        split, time = training_set.splits["train"], training_set.time_column
+        split, time_column = training_set.splits["train"], training_set.time_column
         keys = split.columns if isinstance(split, EntitySplit) else ()
-        rows = pq.read_table(training_set.path, columns=sorted({*names, time, *keys}))
+        rows = pq.read_table(training_set.path, columns=sorted({*names, time_column, *keys}))
     except (FileNotFoundError, KeyError, NotFound) as error:
         raise NotFound("the training rows no longer exist", "Train the model again.") from error
-    return select_split(rows, time, split)
+    return select_split(rows, time_column, split)

@@ -49,7 +49,7 @@ class InputHistograms:
     @property
     def rows(self) -> int:
         """The number of rows that the histograms summarize."""
-        return max((int(each.sum()) for each in self.counts.values()), default=0)
+        return max((int(histogram.sum()) for histogram in self.counts.values()), default=0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,24 +60,29 @@ class InputLedger:
 
     def add(self, counted: Iterable[Mapping[str, NamedCounts]], now: int) -> None:
         """Adds the counts that replicas collected up to ``now`` (UTC µs)."""
-        merged: dict[str, NamedCounts] = {}
+        merged_counts: dict[str, NamedCounts] = {}
         for replica in counted:
             for digest, (names, counts) in replica.items():
-                previous = merged[digest][1] if digest in merged else 0
-                merged[digest] = names, counts + previous
-        if not merged:
+                previous_counts = merged_counts[digest][1] if digest in merged_counts else 0
+                merged_counts[digest] = names, counts + previous_counts
+        if not merged_counts:
             return
         with transaction(self.path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # make the read-modify-write atomic
-            for digest, (names, counts) in merged.items():
+            for digest, (names, counts) in merged_counts.items():
                 _sync_columns(db, digest, names)
-                for length, _ in _SPANS:
-                    span, total = (digest, length, now // length * length), counts
-                    previous = db.execute(_COUNTS_QUERY, span).fetchone()
-                    if previous is not None:
-                        total = counts + _decode_counts(previous[0], len(counts))
+                for bucket_size, _ in _SPANS:
+                    bucket_key, total = (
+                        (digest, bucket_size, now // bucket_size * bucket_size),
+                        counts,
+                    )
+                    previous_counts = db.execute(_COUNTS_QUERY, bucket_key).fetchone()
+                    if previous_counts is not None:
+                        total = counts + _decode_counts(previous_counts[0], len(counts))
                     data = zlib.compress(total.astype("<i8").tobytes(), 1)
-                    db.execute("INSERT OR REPLACE INTO spans VALUES (?, ?, ?, ?)", (*span, data))
+                    db.execute(
+                        "INSERT OR REPLACE INTO spans VALUES (?, ?, ?, ?)", (*bucket_key, data)
+                    )
             _delete_expired(db, now)
 
     def seen(self, digest: str, start: int, end: int, now: int) -> InputHistograms | None:
@@ -86,24 +91,26 @@ class InputLedger:
         Returns None if data collection started after the period, or if the retained buckets are too
         coarse.
         """
-        length = next((length for length, retention in _SPANS if start >= now - retention), DAY)
-        if end - start < _MIN_SPANS * length or not self.path.exists():
+        bucket_size = next(
+            (bucket_size for bucket_size, retention in _SPANS if start >= now - retention), DAY
+        )
+        if end - start < _MIN_SPANS * bucket_size or not self.path.exists():
             return None
         with transaction(self.path, _SCHEMA) as db:
             columns = db.execute(_COLUMNS_QUERY, (digest, DAY)).fetchone()
             if columns is None or end <= columns[1]:
                 return None
-            spans = db.execute(
+            buckets = db.execute(
                 "SELECT at, counts FROM spans WHERE digest = ? AND length = ? AND at > ? AND at < ?"
                 " ORDER BY at",
-                (digest, length, start - length, end),
+                (digest, bucket_size, start - bucket_size, end),
             ).fetchall()
-        if not spans:
+        if not buckets:
             return InputHistograms(start, end, {})
         names = orjson.loads(columns[0])
-        total = np.sum([_decode_counts(counts, len(names)) for _, counts in spans], axis=0)
-        until = min(spans[-1][0] + length, now)
-        return InputHistograms(spans[0][0], until, dict(zip(names, total, strict=True)))
+        total = np.sum([_decode_counts(counts, len(names)) for _, counts in buckets], axis=0)
+        actual_end = min(buckets[-1][0] + bucket_size, now)
+        return InputHistograms(buckets[0][0], actual_end, dict(zip(names, total, strict=True)))
 
     def course(self, digest: str, start: int) -> list[InputHistograms]:
         """Returns a time series of a model's histograms since ``start``.
@@ -115,16 +122,20 @@ class InputLedger:
         with transaction(self.path, _SCHEMA) as db:
             columns = db.execute("SELECT names FROM columns WHERE digest = ?", (digest,)).fetchone()
             query = "SELECT at, counts FROM spans WHERE digest = ? AND length = ? AND at >= ?"
-            for length in (HOUR, 5 * MINUTE):
-                spans = db.execute(f"{query} ORDER BY at", (digest, length, start)).fetchall()
-                if len(spans) >= _MIN_SPANS:
+            for bucket_size in (HOUR, 5 * MINUTE):
+                buckets = db.execute(
+                    f"{query} ORDER BY at", (digest, bucket_size, start)
+                ).fetchall()
+                if len(buckets) >= _MIN_SPANS:
                     break
         names = orjson.loads(columns[0]) if columns else []
         return [
             InputHistograms(
-                at, at + length, dict(zip(names, _decode_counts(counts, len(names)), strict=True))
+                bucket_start,
+                bucket_start + bucket_size,
+                dict(zip(names, _decode_counts(counts, len(names)), strict=True)),
             )
-            for at, counts in spans
+            for bucket_start, counts in buckets
         ]
 
 
@@ -140,13 +151,13 @@ def _sync_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -
 def _delete_expired(db: sqlite3.Connection, now: int) -> None:
     """Deletes expired time buckets, and the column lists of models with no remaining data."""
     clause = "FROM spans WHERE length = ? AND at < ?"
-    for length, retention in _SPANS:
+    for bucket_size, retention in _SPANS:
         digests = db.execute(
-            f"SELECT DISTINCT digest {clause}", (length, now - retention)
+            f"SELECT DISTINCT digest {clause}", (bucket_size, now - retention)
         ).fetchall()
-        db.execute(f"DELETE {clause}", (length, now - retention))
+        db.execute(f"DELETE {clause}", (bucket_size, now - retention))
         db.executemany(_DELETE_UNUSED_COLUMNS, digests)
 
 
-def _decode_counts(data: bytes, columns: int) -> Counts:
-    return np.frombuffer(zlib.decompress(data), "<i8").reshape(columns, -1)
+def _decode_counts(data: bytes, column_count: int) -> Counts:
+    return np.frombuffer(zlib.decompress(data), "<i8").reshape(column_count, -1)

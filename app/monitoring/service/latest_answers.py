@@ -29,8 +29,8 @@ def read_latest_predictions(
     """Returns a family's latest predictions, newest first."""
     rows = list[dict[str, Any]]()
     for table in prediction_tables(lake, table_name(family)):
-        since = Condition("at", ">=", _scan_start_time(lake.spans(table, "at"), limit))
-        log = lake.scan(table, columns=_COLUMNS, where=[NOT_SHADOW, since])
+        time_filter = Condition("at", ">=", _scan_start_time(lake.spans(table, "at"), limit))
+        log = lake.scan(table, columns=_COLUMNS, where=[NOT_SHADOW, time_filter])
         log = log.set_column(0, "at", log.column("at").cast(pa.int64()))
         log = log.append_column("request", request_ids(log))
         rows += log.sort_by([("at", "descending")]).slice(0, limit).to_pylist()

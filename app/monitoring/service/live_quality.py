@@ -63,24 +63,29 @@ def live_quality(
     platform: Platform,
     family: str,
     period: EvaluationPeriod,
-    within: int,
-    advance: ProgressCallback,
+    max_label_delay: int,
+    on_progress: ProgressCallback,
 ) -> LiveQuality:
     """Computes metrics on labeled predictions for each version of a model family.
 
-    ``within`` is the maximum label delay in µs. Raises NotFound if no predictions were logged.
+    ``max_label_delay`` is the maximum label delay in µs. Raises NotFound if no predictions were
+    logged.
     """
     model = load_project_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
-    advance("read the prediction log", 0, 3)
+    on_progress("read the prediction log", 0, 3)
     logs = read_prediction_logs(lake, model, plan, period)
-    advance("join outcomes", 1, 3)
-    labels = [_join_labels(lake, model, plan, log, within) for log in logs]
-    advance("measure", 2, 3)
-    parts = zip(logs, labels, strict=True)
-    rows = [row for part in parts for row in _measure_versions(platform, model, *part, period)]
+    on_progress("join outcomes", 1, 3)
+    labels = [_join_labels(lake, model, plan, log, max_label_delay) for log in logs]
+    on_progress("measure", 2, 3)
+    labeled_logs = zip(logs, labels, strict=True)
+    rows = [
+        row
+        for labeled_log in labeled_logs
+        for row in _measure_versions(platform, model, *labeled_log, period)
+    ]
     rows.sort(key=lambda row: (row["version"], row["from"]))
-    return {"family": family, "metric": model.metric, "within": within, "versions": rows}
+    return {"family": family, "metric": model.metric, "within": max_label_delay, "versions": rows}
 
 
 def read_prediction_logs(
@@ -88,11 +93,11 @@ def read_prediction_logs(
 ) -> list[pa.Table]:
     """Returns the predictions by log table. Versions with the same schema share a table."""
     bounds = ((">=", period.start), ("<", period.end))
-    where = [Condition("at", op, time) for op, time in bounds if time is not None]
-    where.append(Condition("service", "==", plan.name))
+    filters = [Condition("at", op, time) for op, time in bounds if time is not None]
+    filters.append(Condition("service", "==", plan.name))
     columns = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
     tables = prediction_tables(lake, table_name(model.family))
-    scans = (lake.scan(name, columns=columns, where=where) for name in tables)
+    scans = (lake.scan(name, columns=columns, where=filters) for name in tables)
     logs = [log for log in scans if log.num_rows]
     if not logs:
         raise NotFound(
@@ -209,23 +214,24 @@ def _measure_versions(
     output_types = {v: _output_type(platform, model, v) for v in np.unique(versions).tolist()}
     for version, bucket in sorted(set(zip(versions.tolist(), buckets.tolist(), strict=True))):
         mask, output_type = (versions == version) & (buckets == bucket), output_types[version]
-        labeled = pa.array(np.flatnonzero(mask & has_label))
-        metrics, expected = dict[str, float | None](), dict[str, float | None]()
-        if output_type is not None and len(labeled):
+        labeled_indices = pa.array(np.flatnonzero(mask & has_label))
+        metrics, expected_values = dict[str, float | None](), dict[str, float | None]()
+        if output_type is not None and len(labeled_indices):
             metrics = measure(
-                _to_outcomes(log.take(labeled), labels.take(labeled), output_type), output_type
+                _to_outcomes(log.take(labeled_indices), labels.take(labeled_indices), output_type),
+                output_type,
             )
         if output_type is not None and output_type.kind == "probability":
             scores = log.column(PREDICTION).filter(pa.array(mask)).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
-                expected = expected_metrics(scores)
+                expected_values = expected_metrics(scores)
         row: VersionQuality = {
             "version": version,
             "from": format_time(int(bucket * period.every if period.every else times[mask].min())),
             "predictions": int(mask.sum()),
-            "labelled": len(labeled),
+            "labelled": len(labeled_indices),
             "metrics": metrics,
-            "expected": expected,
+            "expected": expected_values,
         }
         if output_type is None:
             row["remark"] = _UNMEASURABLE_REMARK

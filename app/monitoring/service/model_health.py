@@ -32,17 +32,19 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
     """
     now, rows = platform.clock.now(), list[ModelHealth]()
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        stored = catalog.list("Deployment", "ModelFamily", "Project")
-        resources = {each.resource.address: each.resource for each in stored}
-        phases = defaultdict[str, dict[str, str]](dict)
+        stored_resources = catalog.list("Deployment", "ModelFamily", "Project")
+        resources = {entry.resource.address: entry.resource for entry in stored_resources}
+        monitor_phases = defaultdict[str, dict[str, str]](dict)
         for monitor in catalog.list("Monitor"):
-            phases[monitor.resource.spec["family"]][monitor.resource.name] = monitor.status.phase
-        facts_by_family = _deployment_facts(platform.home, resources, phases, now)
+            monitor_phases[monitor.resource.spec["family"]][monitor.resource.name] = (
+                monitor.status.phase
+            )
+        facts_by_family = _deployment_facts(platform.home, resources, monitor_phases, now)
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
             owner = _owner(resources, version)
-            record = platform.home.training_sets / version.lineage.training_set / RECORD_FILE
-            is_rebuildable = bool(version.lineage.training_set) and record.exists()
+            record_path = platform.home.training_sets / version.lineage.training_set / RECORD_FILE
+            is_rebuildable = bool(version.lineage.training_set) and record_path.exists()
             gate_failure = gate_block_reason(catalog, gallery, version)
             findings = list(assess_version(version, owner, gate_failure, is_rebuildable, now))
             if facts := facts_by_family.get(name):
@@ -55,14 +57,18 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
 def _owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:
     family = resources.get(f"ModelFamily/{version.family}")
     project = resources.get(f"Project/{family.project}") if family else None
-    owners = (each.owner or each.spec.get("owner", "") for each in (family, project) if each)
+    owners = (
+        resource.owner or resource.spec.get("owner", "")
+        for resource in (family, project)
+        if resource
+    )
     return version.owner or next(filter(None, owners), "")
 
 
 def _deployment_facts(
     home: Home,
     resources: Mapping[str, Resource],
-    phases: Mapping[str, dict[str, str]],
+    monitor_phases: Mapping[str, dict[str, str]],
     now: int,
 ) -> dict[str, DeploymentFacts]:
     """Returns each deployment's safeguards and monitoring results, by family."""
@@ -76,7 +82,7 @@ def _deployment_facts(
             tier=project.tier,
             has_rollout=spec.rollout is not None,
             has_fallback=bool(fallback.model) or fallback.constant is not None,
-            monitors=phases[spec.family],
+            monitors=monitor_phases[spec.family],
             checked=(check["at"], check["mismatches"]) if check and check["values"] else None,
             spent=budget_usage(counts.get(model, SloCounts()), project.slo.availability),
         )

@@ -39,21 +39,23 @@ class PeriodicChecks:
     def __call__(self) -> bool:
         """Syncs monitors and starts the most overdue check. Returns whether a check started."""
         deployments = self.catalog.list("Deployment")
-        resources = [stored.resource for stored in deployments]
+        resources = [stored_deployment.resource for stored_deployment in deployments]
         if changes := plan_monitor_changes(resources, self.catalog.list("Monitor")):
             self.catalog.write(changes, _ACTOR)
         now = self.platform.clock.now()
-        requests = SloLedger(self.platform.home.levels).recent_counts(WINDOW, now)
-        active = {
-            deployment.name for m, deployment in served_models(resources).items() if m in requests
+        request_counts = SloLedger(self.platform.home.levels).recent_counts(WINDOW, now)
+        active_deployments = {
+            deployment.name
+            for model, deployment in served_models(resources).items()
+            if model in request_counts
         }
         services = services_by_family(self.catalog.resources("ModelFamily"))
         due_times = {}
-        for stored in deployments:
-            service = services.get(stored.resource.spec["family"], "")
-            if stored.resource.name in active and service:
+        for stored_deployment in deployments:
+            service = services.get(stored_deployment.resource.spec["family"], "")
+            if stored_deployment.resource.name in active_deployments and service:
                 due_times[service] = _next_check_time(
-                    self.platform.home, service, stored.created_at
+                    self.platform.home, service, stored_deployment.created_at
                 )
         next_service = min(due_times, key=due_times.__getitem__, default="")
         if not next_service or now < due_times[next_service]:
@@ -81,8 +83,8 @@ def _next_check_time(home: Home, service: str, deployed_at: int) -> int:
     attempts, attempted_at = _read_attempts(home, service)
     if attempts:
         return attempted_at + backoff(attempts - 1, _RETRY_DELAY, DAY)
-    last = latest_check(home, service)
-    return (deployed_at if last is None else last["at"]) + DAY
+    last_check = latest_check(home, service)
+    return (deployed_at if last_check is None else last_check["at"]) + DAY
 
 
 def _read_attempts(home: Home, service: str) -> tuple[int, int]:
@@ -91,8 +93,8 @@ def _read_attempts(home: Home, service: str) -> tuple[int, int]:
         attempts = orjson.loads(_attempts_path(home, service).read_bytes())
     except (FileNotFoundError, ValueError):
         return 0, 0
-    last = latest_check(home, service)
-    has_result = last is not None and last["at"] >= attempts["at"]
+    last_check = latest_check(home, service)
+    has_result = last_check is not None and last_check["at"] >= attempts["at"]
     return (0, 0) if has_result else (attempts["count"], attempts["at"])
 
 

@@ -24,16 +24,16 @@ StringBins = tuple[tuple[str, ...], Edges]
 """A string column's categories and the bin edges for their integer codes."""
 
 
-def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
+def reference_rows(training_sets_dir: Path, set_id: str, segment: str) -> pa.Table:
     """Loads a model's training rows, because packages store no per-segment histograms.
 
     Raises NotFound if the training set was deleted, and BadInput if the segment column is unknown.
     """
     try:
-        rows = load_training_set(training_sets / id).table("train")
+        rows = load_training_set(training_sets_dir / set_id).table("train")
     except NotFound as error:
         raise NotFound(
-            f"training set {id or '(not recorded)'} is missing, so segments have no baseline",
+            f"training set {set_id or '(not recorded)'} is missing, so segments have no baseline",
             "Train the model again, or remove the segment from the monitor.",
         ) from error
     if segment not in rows.column_names:
@@ -47,7 +47,7 @@ def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
 
 def segment_histograms(
     reference: pa.Table,
-    window: pa.Table,
+    window_rows: pa.Table,
     segment: str,
     columns: Mapping[str, StringBins | None],
     coded: Collection[str] = (),
@@ -72,7 +72,7 @@ def segment_histograms(
             )
             for c, string_bins in columns.items()
         }
-        for name, rows in _split_by_segment(window, segment, None)
+        for name, rows in _split_by_segment(window_rows, segment, None)
         if name in baselines
     }
     return baselines, windows

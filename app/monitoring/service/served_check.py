@@ -52,8 +52,8 @@ def check(
     advance("flushing the logs", 0, 3)
     flush_to_lake(platform, library)
     advance("reading the prediction log", 1, 3)
-    parts = list(_rows_by_plan(platform, lake, plan))
-    if not parts:
+    row_groups = list(_rows_by_plan(platform, lake, plan))
+    if not row_groups:
         save_check(platform.home, platform.clock, service, 0, 0)
         raise NotFound(
             f"no predictions have been logged for service {service!r}",
@@ -61,7 +61,7 @@ def check(
         )
     advance("recomputing", 2, 3)
     report = consistency.merge_reports(
-        [_compare_with_offline(platform.clock, lake, *part) for part in parts]
+        [_compare_with_offline(platform.clock, lake, *group) for group in row_groups]
     )
     save_check(platform.home, platform.clock, service, report.values, report.mismatches)
     advance("done", 3, 3)
@@ -99,7 +99,7 @@ def _compare_with_offline(
 def _to_result(
     service: str, report: consistency.ConsistencyReport, log_rows: int
 ) -> ConsistencyCheck:
-    def gap(percentile: int) -> float | None:
+    def lag_percentile(percentile: int) -> float | None:
         return float(np.percentile(report.gaps, percentile)) if len(report.gaps) else None
 
     return {
@@ -109,19 +109,19 @@ def _to_result(
         "values": report.values,
         "mismatches": report.mismatches,
         "differences_at_q": report.differences,
-        "gap": {"p50": gap(50), "p99": gap(99), "max": gap(100)},
+        "gap": {"p50": lag_percentile(50), "p99": lag_percentile(99), "max": lag_percentile(100)},
         "columns": [
             {
-                "column": c.column,
-                "values": c.rows,
-                "both_null": c.both_null,
-                "served_null": c.served_null,
-                "recomputed_null": c.recomputed_null,
-                "different": c.different,
-                "smape": c.smape,
+                "column": comparison.column,
+                "values": comparison.rows,
+                "both_null": comparison.both_null,
+                "served_null": comparison.served_null,
+                "recomputed_null": comparison.recomputed_null,
+                "different": comparison.different,
+                "smape": comparison.smape,
                 "differences_at_q": at_request_time.mismatches,
             }
-            for c, at_request_time in zip(report.at_position, report.at_time, strict=True)
+            for comparison, at_request_time in zip(report.at_position, report.at_time, strict=True)
         ],
     }
 
@@ -143,29 +143,31 @@ def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
     path = home.checks / f"{service}.json"
     if not path.exists():
         return None
-    last: RecordedConsistencyCheck = orjson.loads(path.read_bytes())
-    return last
+    last_check: RecordedConsistencyCheck = orjson.loads(path.read_bytes())
+    return last_check
 
 
-def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> ValidationVerdict:
+def consistency_gate(home: Home, clock: Clock, service: str, max_age: int) -> ValidationVerdict:
     """Blocks a new version unless its feature service passed a recent consistency check.
 
     The block is temporary: the gate is reevaluated every minute.
     """
-    hint, last = f"Run: tondo features check {service}", latest_check(home, service)
-    if last is None:
+    hint, last_check = f"Run: tondo features check {service}", latest_check(home, service)
+    if last_check is None:
         return ValidationVerdict(
             f"the served features of {service} have not been checked", hint, again=True
         )
-    time, reason = format_time(last["at"]), ""
-    if not last["values"]:
-        reason = f"the last check of {service} ({time}) found no served values to compare"
-    elif last["mismatches"]:
-        subject = f"{last['mismatches']} of {last['values']} served features of {service}"
-        reason = f"{subject} were wrong in the last check ({time})"
-    elif clock.now() - last["at"] > within:
-        reason = f"the served features of {service} were last checked at {time}"
-        reason += f", more than {duration(within)} ago"
+    checked_at, reason = format_time(last_check["at"]), ""
+    if not last_check["values"]:
+        reason = f"the last check of {service} ({checked_at}) found no served values to compare"
+    elif last_check["mismatches"]:
+        subject = (
+            f"{last_check['mismatches']} of {last_check['values']} served features of {service}"
+        )
+        reason = f"{subject} were wrong in the last check ({checked_at})"
+    elif clock.now() - last_check["at"] > max_age:
+        reason = f"the served features of {service} were last checked at {checked_at}"
+        reason += f", more than {duration(max_age)} ago"
     return ValidationVerdict(reason, hint, again=True) if reason else ValidationVerdict()
 
 
@@ -187,7 +189,7 @@ def get_prediction_record(
     entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
-    offline = _recompute(platform, lake, row) if has_recomputed else {}
+    offline_values = _recompute(platform, lake, row) if has_recomputed else {}
     return {
         "request": request,
         "model": f"{entry['family']}:{entry['version']}",
@@ -204,7 +206,7 @@ def get_prediction_record(
                 "value": row[name][0].as_py(),
                 "state": state,
                 "substitute": substitute,
-                **offline.get(name, RecomputedFeature()),
+                **offline_values.get(name, RecomputedFeature()),
             }
             for name, state, substitute in states
         ],
@@ -216,7 +218,9 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
     version = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
         plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
-    plan = next((each for each in plans if each.name == row["service"][0].as_py()), None)
+    plan = next(
+        (candidate for candidate in plans if candidate.name == row["service"][0].as_py()), None
+    )
     if plan is None:
         raise NotFound(
             f"the package for {version[0]}:{version[1]} is missing, so its features are unknown",
@@ -227,12 +231,16 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
         plan, lake, served_log.to_logged_rows(row, plan), platform.clock.now()
     )
     events = {view.role: _read_entity_events(lake, view, log_rows) for view in plan.views}
-    offline = consistency.recompute_outputs(plan, events, log_rows, partial(rejoin_events, lake))
+    offline_values = consistency.recompute_outputs(
+        plan, events, log_rows, partial(rejoin_events, lake)
+    )
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
-        comparison = consistency.compare(output.column, log_rows, offline.column(output.column))
+        comparison = consistency.compare(
+            output.column, log_rows, offline_values.column(output.column)
+        )
         is_match = comparison.mismatches == 0 if comparison.rows else None
-        value = offline.column(output.column)[0].as_py()
+        value = offline_values.column(output.column)[0].as_py()
         features[output.column] = {"recomputed": value, "same": is_match}
     return features
 
@@ -240,10 +248,10 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
 def _read_entity_events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
     source, keys = view.view.source, log_rows.spine.select(view.key_columns).to_pylist()[0]
-    where = [
+    filters = [
         Condition(column, "==", value)
         for column, value in zip(view.view.entity.keys, keys.values(), strict=True)
         if value is not None
     ]
     events = events_of(source, lake)
-    return events.scan(events.latest(), [*view.source_columns, PARTITION, OFFSET], where)
+    return events.scan(events.latest(), [*view.source_columns, PARTITION, OFFSET], filters)

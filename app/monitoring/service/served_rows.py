@@ -29,8 +29,8 @@ def served_rows(
     """
     plan, family = package.plan, package.manifest.family
     columns = ["at", "entities", "request", *(output.column for output in plan.outputs)]
-    where = [Condition("service", "==", plan.name), Condition("version", "==", version)]
-    tables = read_predictions(lake, family, columns, window, where)
+    filters = [Condition("service", "==", plan.name), Condition("version", "==", version)]
+    tables = read_predictions(lake, family, columns, window, filters)
     if not tables:
         raise NotFound(
             f"{family}:{version} has no logged predictions",
@@ -79,10 +79,12 @@ def keep_inputs(platform: Platform) -> None:
     if cluster is None:
         return
     connect(cluster)
-    counts, unresponsive = take_inputs(platform.settings.serving.places)
+    counts, unresponsive_replicas = take_inputs(platform.settings.serving.places)
     InputLedger(platform.home.inputs).add(counts, platform.clock.now())
-    if unresponsive:
-        raise Unavailable(f"{unresponsive} replicas did not report input statistics", "Try again.")
+    if unresponsive_replicas:
+        raise Unavailable(
+            f"{unresponsive_replicas} replicas did not report input statistics", "Try again."
+        )
 
 
 def input_histograms(

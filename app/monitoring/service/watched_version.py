@@ -27,25 +27,27 @@ def watched_version(
         if deployment.resource.spec["family"] == family:
             with suppress(NotFound):  # it has no version yet, so no requests either
                 served_versions[deployment.resource.name] = _served_version(gallery, deployment)
-    defaults = {default_monitor_name(name): version for name, version in served_versions.items()}
-    if is_default_monitor(monitor) and monitor.name in defaults:
-        version = defaults[monitor.name]
+    version_by_monitor = {
+        default_monitor_name(name): version for name, version in served_versions.items()
+    }
+    if is_default_monitor(monitor) and monitor.name in version_by_monitor:
+        version = version_by_monitor[monitor.name]
     else:
         try:
             version = production_version(catalog, gallery, family)
         except NotFound:
             if not served_versions:
                 raise
-            version = max(served_versions.values(), key=lambda each: each.version)
+            version = max(served_versions.values(), key=lambda candidate: candidate.version)
     remarks = [
-        f"excludes requests to {name}, which serves version {other.version}"
-        for name, other in served_versions.items()
-        if other.version != version.version
+        f"excludes requests to {name}, which serves version {other_version.version}"
+        for name, other_version in served_versions.items()
+        if other_version.version != version.version
     ]
     return version, remarks
 
 
 def _served_version(gallery: Gallery, deployment: StoredResource) -> ModelVersion:
     spec = DeploymentSpec.model_validate(deployment.resource.spec)
-    serving = progress_from_status(deployment.status).serving
-    return gallery.get(spec.family, serving.version if serving else spec.reference)
+    serving_version = progress_from_status(deployment.status).serving
+    return gallery.get(spec.family, serving_version.version if serving_version else spec.reference)

@@ -63,7 +63,9 @@ _JOB_MODULE = "tondo.app.runs.commands.training_job"
 """The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
 
-def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
+def submit(
+    platform: Platform, request: RunRequest, on_progress: ProgressCallback
+) -> TrainingResult:
     """Submits a training job to Ray and waits for it. Raises the job's error on failure.
 
     Cancels the run if this process is interrupted.
@@ -71,7 +73,7 @@ def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -
     request = replace(request, run_id=request.run_id or new_run_id(request.family))
     try:
         start(platform, resolve_project(platform, request))
-        return follow(platform, request.run_id, advance)
+        return follow(platform, request.run_id, on_progress)
     except KeyboardInterrupt:
         run_folder.claim_outcome(platform.home.training / request.run_id, whoami())
         raise
@@ -79,8 +81,8 @@ def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -
 
 def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     """Returns the request with the model's project filled in. Raises NotFound."""
-    if (uploaded := _uploaded_project(platform, request)) is not None:
-        return replace(request, project=uploaded)  # without running its code in this process
+    if (upload_dir := _uploaded_project(platform, request)) is not None:
+        return replace(request, project=upload_dir)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
     return replace(request, project=project_of(file))
 
@@ -102,15 +104,15 @@ def start(platform: Platform, request: RunRequest) -> None:
             f"the platform at {platform.home.root} is down",
             "Start it with tondo up, or train in this process with --local.",
         )
-    folder, job = platform.home.training / request.run_id, job_of(request.run_id)
+    folder, job_id = platform.home.training / request.run_id, job_of(request.run_id)
     metadata = {"model": request.family, "run": request.run_id}
-    metadata |= {ray_jobs.PARENT: parent} if (parent := current_job()) else {}
-    variables = _identity_variables(platform, request)
+    metadata |= {ray_jobs.PARENT: parent_job} if (parent_job := current_job()) else {}
+    env_vars = _identity_variables(platform, request)
     with admission_lock(platform.home):
         check_training_quota(platform, request.family, request.run_id)
         save_run_request(folder, replace(request, by=request.by or whoami()))
         ray_jobs.submit(
-            cluster, job, [str(folder)], metadata, module=_JOB_MODULE, variables=variables
+            cluster, job_id, [str(folder)], metadata, module=_JOB_MODULE, variables=env_vars
         )
     _record_pending(platform, request)
 
@@ -124,8 +126,11 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
     status = run_status(PENDING, "waiting for the job to start", platform.clock.now(), detail)
     run = {"name": request.run_id, "spec": request.spec(job_of(request.run_id))}
     # The job is submitted, so an error would wrongly tell the caller that nothing was started.
-    with suppress(Unavailable), control(platform, f"tondo train {request.family}") as commands:
-        commands.ask("accept_run", {**run, "status": serialize_status(status)})
+    with (
+        suppress(Unavailable),
+        control(platform, f"tondo train {request.family}") as control_service,
+    ):
+        control_service.ask("accept_run", {**run, "status": serialize_status(status)})
 
 
 def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:
@@ -134,8 +139,8 @@ def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, st
         return {}
     with platform.catalog() as catalog:
         family = catalog.find("ModelFamily", request.family)
-    who = Identity(request.by, {}) if request.by.startswith(AUTOMATIONS) else caller.get()
-    submitter = submitter_for(platform, who, family.resource.project if family else "")
+    identity = Identity(request.by, {}) if request.by.startswith(AUTOMATIONS) else caller.get()
+    submitter = submitter_for(platform, identity, family.resource.project if family else "")
     return submitter_variables(submitter and replace(submitter, job=job_of(request.run_id)))
 
 
@@ -165,15 +170,15 @@ def start_or_run_locally(platform: Platform, request: RunRequest) -> None:
 
 def start_once(platform: Platform, request: RunRequest) -> None:
     """Submits a run as a Ray job, unless that job is already active."""
-    cluster, job = platform.cluster(), job_of(request.run_id)
+    cluster, job_id = platform.cluster(), job_of(request.run_id)
     if cluster is not None:
-        if job in ray_jobs.unfinished_jobs(cluster):
+        if job_id in ray_jobs.unfinished_jobs(cluster):
             return
-        ray_jobs.delete_job(cluster, job)  # Ray rejects the name of a finished job
+        ray_jobs.delete_job(cluster, job_id)  # Ray rejects the name of a finished job
     start(platform, resolve_project(platform, request))
 
 
-def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> TrainingResult:
+def follow(platform: Platform, run_id: str, on_progress: ProgressCallback) -> TrainingResult:
     """Waits for a run's Ray job and returns the result. Raises the run's error on failure."""
     cluster = platform.cluster()
     if cluster is None:
@@ -182,7 +187,7 @@ def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> Traini
 
     def relay_progress() -> None:
         if progress := latest_progress(folder):
-            advance(*progress)
+            on_progress(*progress)
 
     try:
         ray_jobs.follow(cluster, job_of(run_id), relay_progress)
@@ -206,8 +211,8 @@ def run_in_process(
             write_error(platform.home.training / request.run_id, error)
             detail = {"by": request.by, **failure_detail(error)}
             status = run_status(FAILED, error.what, platform.clock.now(), detail)
-            with control(platform, f"tondo train {request.family}") as commands:
-                record_run(commands, request.run_id, request.spec(current_job()), status)
+            with control(platform, f"tondo train {request.family}") as control_service:
+                record_run(control_service, request.run_id, request.spec(current_job()), status)
         raise
     model = (
         model
@@ -224,10 +229,10 @@ def run_in_process(
         )
     with (
         training_slot(platform, model.family, request.run_id),
-        control(platform, f"tondo train {request.family}") as commands,
+        control(platform, f"tondo train {request.family}") as control_service,
     ):
         save_run_request(folder, request)
-        run = Run(platform, request, model, file, cluster, commands, advance, code)
+        run = Run(platform, request, model, file, cluster, control_service, advance, code)
         with run_folder.hold_run_lock(folder):
             return run.recorded()
 

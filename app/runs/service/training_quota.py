@@ -76,9 +76,13 @@ class TrainingQuotas:
 
     def _load(self) -> _QuotaSnapshot:
         with self.platform.catalog() as catalog:
-            quotas = [stored.resource for stored in catalog.list("Quota")]
+            quotas = [entry.resource for entry in catalog.list("Quota")]
             specs = [QuotaSpec.model_validate(quota.spec) for quota in quotas]
-            limits = [each for s in specs for each in (s.trainings, s.cpu_hours, s.gpu_hours)]
+            limits = [
+                value
+                for spec in specs
+                for value in (spec.trainings, spec.cpu_hours, spec.gpu_hours)
+            ]
             if all(limit is None for limit in limits):
                 return (), {}, defaultdict(TrainingUsage)
             projects = _projects_by_family(catalog)
@@ -89,32 +93,32 @@ class TrainingQuotas:
             )
 
 
-def check_training_quota(platform: Platform, family: str, run: str) -> None:
+def check_training_quota(platform: Platform, family: str, run_id: str) -> None:
     """Raises Conflict if starting this run would exceed its project's quota."""
-    _raise_if_over_quota(TrainingQuotas(platform, run, current_job()).over(family))
+    _raise_if_over_quota(TrainingQuotas(platform, run_id, current_job()).over(family))
 
 
 @contextmanager
-def job_admission(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
+def job_admission(platform: Platform, project: str, parent_job: str = "") -> Iterator[None]:
     """Checks the quota and holds the admission lock while a user job is submitted.
 
-    A user job counts as one run, and shares the quota slot of the submitting job ``parent``.
+    A user job counts as one run, and shares the quota slot of the submitting job ``parent_job``.
     Raises Conflict if the quota is exceeded.
     """
     with admission_lock(platform.home):
-        _raise_if_over_quota(TrainingQuotas(platform, job=parent).project_wait_reason(project))
+        _raise_if_over_quota(TrainingQuotas(platform, job=parent_job).project_wait_reason(project))
         yield
 
 
 @contextmanager
-def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
+def training_slot(platform: Platform, family: str, run_id: str) -> Iterator[None]:
     """Holds a quota slot for an in-process run. Raises Conflict if the quota is exceeded."""
     with ExitStack() as stack:
-        if current_job() != job_of(run):  # else it was admitted with its job
+        if current_job() != job_of(run_id):  # else it was admitted with its job
             with admission_lock(platform.home):
-                check_training_quota(platform, family, run)
+                check_training_quota(platform, family, run_id)
                 stack.enter_context(
-                    hold_slot(platform.home, TrainingSlot(run, family, current_job()))
+                    hold_slot(platform.home, TrainingSlot(run_id, family, current_job()))
                 )
         yield
 
@@ -130,12 +134,14 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
     """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
         usage = _usage_by_project(platform, catalog, _projects_by_family(catalog))
-        deployments = count_deployments(stored.resource for stored in catalog.list("Deployment"))
+        deployment_counts = count_deployments(
+            entry.resource for entry in catalog.list("Deployment")
+        )
     data = data_usage_by_project(platform, quota.resource)
     rows = [
-        {"project": project, "deployments": deployments[project], **usage[project].data()}
+        {"project": project, "deployments": deployment_counts[project], **usage[project].data()}
         | data.get(project, {})
-        for project in sorted({*usage, *deployments, *data})
+        for project in sorted({*usage, *deployment_counts, *data})
         if fnmatchcase(project, quota.resource.spec["given"])
     ]
     return replace(quota, status=Status(quota.generation, detail={"used": rows}))
@@ -143,14 +149,14 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
 
 def _projects_by_family(catalog: Catalog) -> Mapping[str, str]:
     """Maps each model family to its project."""
-    return {each.resource.name: each.resource.project for each in catalog.list("ModelFamily")}
+    return {family.resource.name: family.resource.project for family in catalog.list("ModelFamily")}
 
 
 def _usage_by_project(
     platform: Platform,
     catalog: Catalog,
     projects: Mapping[str, str],
-    exclude: str = "",
+    excluded_run: str = "",
     job: str = "",
 ) -> Mapping[str, TrainingUsage]:
     """Returns each project's training usage, excluding a run that ``job`` is about to start.
@@ -165,8 +171,8 @@ def _usage_by_project(
         )
     open_jobs = {} if cluster is None else ray_jobs.unfinished_job_metadata(cluster)
     parent_jobs = {
-        (info.get(ray_jobs.PROJECT, ""), info.get(ray_jobs.PARENT, ""))
-        for info in open_jobs.values()
+        (job_metadata.get(ray_jobs.PROJECT, ""), job_metadata.get(ray_jobs.PARENT, ""))
+        for job_metadata in open_jobs.values()
     }
     for name, family, parent in _active_runs(platform, catalog, open_jobs):
         open_runs[projects.get(family, "")].add(name)
@@ -177,14 +183,14 @@ def _usage_by_project(
             open_runs[project].add(f"Job/{job_id}")
     usage = defaultdict[str, TrainingUsage](TrainingUsage)
     usage |= {
-        p: training_usage(runs[p], open_runs[p] - {exclude}, now) for p in {*runs, *open_runs}
+        p: training_usage(runs[p], open_runs[p] - {excluded_run}, now) for p in {*runs, *open_runs}
     }
-    for family, time in unrecorded_usage(platform.home, now - WINDOW):
+    for family, compute_time in unrecorded_usage(platform.home, now - WINDOW):
         project_usage = usage[projects.get(family, "")]
         usage[projects.get(family, "")] = replace(
             project_usage,
-            cpu_hours=project_usage.cpu_hours + time.cpu * SECOND / HOUR,
-            gpu_hours=project_usage.gpu_hours + time.gpu * SECOND / HOUR,
+            cpu_hours=project_usage.cpu_hours + compute_time.cpu * SECOND / HOUR,
+            gpu_hours=project_usage.gpu_hours + compute_time.gpu * SECOND / HOUR,
         )
     return usage
 
@@ -198,17 +204,17 @@ def _active_runs(
     seconds after it starts.
     """
     yield from held_slots(platform.home)
-    is_down = platform.cluster() is None
+    is_cluster_down = platform.cluster() is None
     for run in catalog.list_by_phase("Run", *ACTIVE_PHASES):
         # While the platform is down, nothing records the end of a run that was killed.
         folder = platform.home.training / run.resource.name  # created when its job is submitted
-        has_lost_job = is_down and run.status.phase == PENDING and folder.exists()
+        has_lost_job = is_cluster_down and run.status.phase == PENDING and folder.exists()
         if not (has_lost_job or has_exited(folder)):
             yield TrainingSlot(
                 run.resource.name, run.resource.spec["model"], run.resource.spec["job"]
             )
-    for id, metadata in open_jobs.items():
-        if (name := id.removeprefix(job_of(""))) != id and not _has_ended(
+    for job_id, metadata in open_jobs.items():
+        if (name := job_id.removeprefix(job_of(""))) != job_id and not _has_ended(
             platform.home, catalog, name
         ):
             yield TrainingSlot(
@@ -230,7 +236,7 @@ def _with_compute_time(home: Home, settings: Settings, run: StoredResource) -> S
     """Adds the last saved compute time to the status of an active or killed run."""
     if "cpuSeconds" in run.status.detail:
         return run
-    time = load_usage(home.training / run.resource.name / USAGE_FILE)
+    compute_time = load_usage(home.training / run.resource.name / USAGE_FILE)
     costs: Mapping[str, object]
-    costs = {} if time is None else run_costs(time, settings.training)
+    costs = {} if compute_time is None else run_costs(compute_time, settings.training)
     return replace(run, status=replace(run.status, detail={**run.status.detail, **costs}))

@@ -37,10 +37,10 @@ def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
     """Holds a slot until the block exits. The caller must hold ``admission_lock`` on entry."""
     folder = home.run / _FOLDER
     folder.mkdir(parents=True, exist_ok=True)
-    for existing in folder.glob("*.json"):
-        with suppress(FileNotFoundError, BlockingIOError), existing.open("rb") as abandoned:
-            fcntl.flock(abandoned, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            existing.unlink()
+    for slot_path in folder.glob("*.json"):
+        with suppress(FileNotFoundError, BlockingIOError), slot_path.open("rb") as stale_file:
+            fcntl.flock(stale_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            slot_path.unlink()
     path = folder / f"{uuid4().hex}.json"
     with path.open("wb", buffering=0) as file:
         file.write(orjson.dumps(tuple(slot)))

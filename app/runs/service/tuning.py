@@ -47,11 +47,13 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
             "Choose --search tpe or random.",
         )
     check_plan(plan, model)
-    for pair in _PARAMETER_ALIASES:
-        for name, other in (pair, pair[::-1]):
-            if name in plan.space and other in model.parameters:
-                what = f"{name} is an alias of {other}, which {model.family} already sets"
-                raise BadInput(what, f"Use the same parameter name as the model: --set {other}=...")
+    for alias_pair in _PARAMETER_ALIASES:
+        for name, alias in (alias_pair, alias_pair[::-1]):
+            if name in plan.space and alias in model.parameters:
+                message = f"{name} is an alias of {alias}, which {model.family} already sets"
+                raise BadInput(
+                    message, f"Use the same parameter name as the model: --set {alias}=..."
+                )
     for bounds in boundary_settings(plan.space):
         check_parameters(model.with_settings(bounds))
 
@@ -68,7 +70,7 @@ def tune_model(
     """Runs the search and returns the model with the best hyperparameters."""
     options = task_options(_trial_resources(model))
 
-    def workers(seconds: float) -> Workers | None:
+    def select_workers(seconds: float) -> Workers | None:
         """Returns cluster workers if the search is long or needs a GPU."""
         if cluster is None or (seconds < _MIN_DISTRIBUTED_S and not options["num_gpus"]):
             return None
@@ -81,7 +83,7 @@ def tune_model(
         from tondo.training.tuning.choosing import select_hyperparameters
         from tondo.training.tuning.on_ray import Ports, Workers
 
-        search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, workers)
+        search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, select_workers)
         return select_hyperparameters(
             model, inputs, _build_search_plan(search, model, settings), search_ports
         )
@@ -143,10 +145,10 @@ def _cost_to_seconds(cost: float | None, resources: Resources, settings: Setting
     if cost is None:
         return math.inf
     prices = settings.training
-    hourly = resources.cpus * prices.cpu_hour_price + resources.gpus * prices.gpu_hour_price
-    if not hourly:
+    hourly_cost = resources.cpus * prices.cpu_hour_price + resources.gpus * prices.gpu_hour_price
+    if not hourly_cost:
         raise BadInput(
             "cannot enforce a cost limit: no hourly price is set",
             "Set training.cpu_hour_price and gpu_hour_price, or limit the time: --max-time 2h.",
         )
-    return cost / hourly * _SECONDS_PER_HOUR
+    return cost / hourly_cost * _SECONDS_PER_HOUR

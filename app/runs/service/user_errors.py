@@ -53,8 +53,8 @@ def _model_failure(error: Exception) -> TondoError | None:
     from tondo.training.package.failures import prediction_failure
     from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
-    is_model = isinstance(error, CodeFailed | ProcessEnded)
-    return prediction_failure("the model", error) if is_model else None
+    is_model_error = isinstance(error, CodeFailed | ProcessEnded)
+    return prediction_failure("the model", error) if is_model_error else None
 
 
 def _with_location(error: BaseException, project: Path) -> TondoError | None:
@@ -62,10 +62,10 @@ def _with_location(error: BaseException, project: Path) -> TondoError | None:
         location = _location(error, project)
         hint = install_hint(error) or _HINT
         return TrainingError(f"{location}: {_summarize_error(error)}", hint) if location else None
-    what = error.what.replace(f"{project}{os.sep}", "")
-    if not _LOCATION_PREFIX.match(what) and (location := _location(error, project)):
-        what = f"{location}: {what}"
-    return None if what == error.what else type(error)(what, error.hint)
+    message = error.what.replace(f"{project}{os.sep}", "")
+    if not _LOCATION_PREFIX.match(message) and (location := _location(error, project)):
+        message = f"{location}: {message}"
+    return None if message == error.what else type(error)(message, error.hint)
 
 
 def _summarize_error(error: BaseException) -> str:
@@ -74,8 +74,8 @@ def _summarize_error(error: BaseException) -> str:
     frames = list(_FRAME_PATTERN.finditer(text))
     if not frames:
         return f"{type(error).__name__}: {text}" if text else type(error).__name__
-    rest = text[frames[-1].end() :].splitlines()[1:]
-    return "\n".join(line for line in rest if line[:1].strip()) or type(error).__name__
+    trailing_lines = text[frames[-1].end() :].splitlines()[1:]
+    return "\n".join(line for line in trailing_lines if line[:1].strip()) or type(error).__name__
 
 
 def _location(error: BaseException | None, project: Path) -> str:
@@ -98,9 +98,9 @@ def _location(error: BaseException | None, project: Path) -> str:
 
 def _project_relative_path(file: str, project: Path) -> str:
     """Returns a project-relative path, or "" for external files and installed packages."""
-    if packaged := _PACKAGED_PATH.fullmatch(file):
+    if match := _PACKAGED_PATH.fullmatch(file):
         # Imported models have code there too, which is not the project's.
-        return packaged[1] if (project / packaged[1]).is_file() else ""
+        return match[1] if (project / match[1]).is_file() else ""
     if not Path(file).is_relative_to(project):
         return ""
     path = Path(file).relative_to(project)

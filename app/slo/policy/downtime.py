@@ -31,11 +31,19 @@ def find_downtime(reports: Sequence[Report], start: int, end: int) -> Iterator[D
     """
     proxies = [report for report in reports if report.up and report.at > start]
     times = {time for proxy in proxies for period in (*proxy.up, (proxy.at,)) for time in period}
-    for left, right in pairwise(sorted({start, end} | {t for t in times if start < t < end})):
-        existing = [proxy for proxy in proxies if proxy.up[0][0] <= left < proxy.at]
-        down = sum(not _is_up(proxy, left) for proxy in existing)
-        if down or not existing:
-            yield Downtime(left, right, down / len(existing) if existing else 1.0)
+    for period_start, period_end in pairwise(
+        sorted({start, end} | {t for t in times if start < t < end})
+    ):
+        registered_proxies = [
+            proxy for proxy in proxies if proxy.up[0][0] <= period_start < proxy.at
+        ]
+        down_count = sum(not _is_up(proxy, period_start) for proxy in registered_proxies)
+        if down_count or not registered_proxies:
+            yield Downtime(
+                period_start,
+                period_end,
+                down_count / len(registered_proxies) if registered_proxies else 1.0,
+            )
 
 
 def _is_up(proxy: Report, time: int) -> bool:
@@ -51,11 +59,11 @@ def estimate_lost_requests(
     """
     elapsed = 0.0
     for start, end, fraction in periods:
-        for left, right in pairwise(
-            [start, *(cut for cut in boundaries if start < cut < end), end]
+        for slice_start, slice_end in pairwise(
+            [start, *(boundary for boundary in boundaries if start < boundary < end), end]
         ):
-            before, elapsed = elapsed, elapsed + (right - left) * fraction
+            previous_elapsed, elapsed = elapsed, elapsed + (slice_end - slice_start) * fraction
             for model, rate in rates.items():
                 # Rounding the running total keeps rare requests from vanishing in each part.
-                if failed := round(rate * elapsed) - round(rate * before):
-                    yield left, model, failed
+                if lost_count := round(rate * elapsed) - round(rate * previous_elapsed):
+                    yield slice_start, model, lost_count

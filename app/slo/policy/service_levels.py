@@ -34,10 +34,12 @@ class SloCounts:
         """Whether more than 1% of responses were late, which violates the p99 SLO."""
         return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
-    def since(self, before: SloCounts) -> SloCounts:
-        """Returns the increase in counts since the ``before`` snapshot."""
+    def since(self, baseline: SloCounts) -> SloCounts:
+        """Returns the increase in counts since the ``baseline`` snapshot."""
         return SloCounts(
-            self.answered - before.answered, self.failed - before.failed, self.late - before.late
+            self.answered - baseline.answered,
+            self.failed - baseline.failed,
+            self.late - baseline.late,
         )
 
 
@@ -72,8 +74,8 @@ class Period:
         lost requests could not be estimated.
         """
         usage, availability = budget_usage(self.counts, target), self.availability
-        is_uncounted = bool(self.downtime) and not self.estimated
-        if is_uncounted and usage is not None and availability is not None:
+        has_uncounted_downtime = bool(self.downtime) and not self.estimated
+        if has_uncounted_downtime and usage is not None and availability is not None:
             return None if usage < 1 and availability < target else usage
         return usage
 

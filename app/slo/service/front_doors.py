@@ -65,7 +65,7 @@ class ProxySync:
                 self._published_mtime = mtime
         reports = doors.reports()
         self.levels.observe(reports, self.platform.clock.now())
-        newest = max((report.at for report in reports), default=0)
+        latest_report_at = max((report.at for report in reports), default=0)
         for report in reports:
-            if report.at < newest - _REPORT_TTL:
+            if report.at < latest_report_at - _REPORT_TTL:
                 doors.remove(report)

@@ -117,9 +117,9 @@ class SloLedger:
             self._first_write = self._first_write or now
             if now - self._compacted_at >= HOUR:
                 self._compact(db, now)
-            for length, step in _REFRESH_INTERVALS.items():
-                if now - _totals_updated_at(db, length) >= step:
-                    _recompute_totals(db, length, now)
+            for window, refresh_interval in _REFRESH_INTERVALS.items():
+                if now - _totals_updated_at(db, window) >= refresh_interval:
+                    _recompute_totals(db, window, now)
 
     def _compact(self, db: sqlite3.Connection, now: int) -> None:
         """Downsamples old rows, and deletes expired rows and inactive replicas."""
@@ -127,10 +127,12 @@ class SloLedger:
         last_seen = {
             replica: self._last_seen.get(replica, self._first_write) for replica in replicas
         }
-        expired = [
-            (replica,) for replica, at in last_seen.items() if at < self._compacted_at - HOUR
+        expired_replicas = [
+            (replica,)
+            for replica, seen_at in last_seen.items()
+            if seen_at < self._compacted_at - HOUR
         ]
-        db.executemany("DELETE FROM replicas WHERE replica = ?", expired)
+        db.executemany("DELETE FROM replicas WHERE replica = ?", expired_replicas)
         self._last_seen, self._compacted_at = last_seen, now
         db.execute("DELETE FROM downtime WHERE until < ?", (now - _RETENTION,))
         db.execute("DELETE FROM estimates WHERE at < ?", (now - _RETENTION,))
@@ -139,28 +141,28 @@ class SloLedger:
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
         db.execute("DELETE FROM spans WHERE at < ?", (now - _RETENTION,))
 
-    def since(self, at: int) -> dict[str, SloCounts]:
-        """Returns each model's request counts since ``at`` (UTC µs)."""
+    def since(self, start: int) -> dict[str, SloCounts]:
+        """Returns each model's request counts since ``start`` (UTC µs)."""
         query = """SELECT model, SUM(answered), SUM(failed), SUM(late) FROM spans
             WHERE at >= ? GROUP BY model"""
-        rows = self._read(query, at // SPAN * SPAN)
+        rows = self._read(query, start // SPAN * SPAN)
         return {model: SloCounts(*counts) for model, *counts in rows}
 
-    def recent_counts(self, length: int, now: int) -> dict[str, SloCounts]:
-        """Returns each model's request counts for the last ``length`` µs.
+    def recent_counts(self, window: int, now: int) -> dict[str, SloCounts]:
+        """Returns each model's request counts for the last ``window`` µs.
 
-        ``length`` must be ``RECENT_WINDOW`` or ``WINDOW``. The counts come from running totals,
+        ``window`` must be ``RECENT_WINDOW`` or ``WINDOW``. The counts come from running totals,
         which may include up to one extra refresh interval.
         """
         if not self._path.exists():
             return {}
         with transaction(self._path, _SCHEMA) as db:
-            if now - _totals_updated_at(db, length) < 2 * _REFRESH_INTERVALS[length]:
+            if now - _totals_updated_at(db, window) < 2 * _REFRESH_INTERVALS[window]:
                 query = "SELECT model, answered, failed, late FROM sums WHERE length = ?"
                 return {
-                    model: SloCounts(*counts) for model, *counts in db.execute(query, (length,))
+                    model: SloCounts(*counts) for model, *counts in db.execute(query, (window,))
                 }
-        return self.since(now - length)  # no replica has reported since then
+        return self.since(now - window)  # no replica has reported since then
 
     def of(self, model: str, at: int) -> SloCounts:
         """Returns one model's request counts since ``at`` (UTC µs)."""
@@ -169,23 +171,28 @@ class SloLedger:
         rows = self._read(query, model, at // SPAN * SPAN)
         return SloCounts(*map(int, rows[0])) if rows else SloCounts()
 
-    def course(self, model: str, at: int) -> list[tuple[int, SloCounts]]:
-        """Returns a model's request counts since ``at`` (UTC µs), in buckets of ``SPAN`` µs."""
+    def course(self, model: str, start: int) -> list[tuple[int, SloCounts]]:
+        """Returns a model's request counts since ``start`` (UTC µs), in buckets of ``SPAN`` µs."""
         query = """SELECT at, answered, failed, late FROM spans
             WHERE model = ? AND at >= ? ORDER BY at"""
-        return [(span, SloCounts(*counts)) for span, *counts in self._read(query, model, at)]
+        return [
+            (bucket_start, SloCounts(*counts))
+            for bucket_start, *counts in self._read(query, model, start)
+        ]
 
     def last_minute(self, now: int) -> dict[str, SloCounts]:
         """Returns the last minute's request counts for each model that had failures."""
         if not self._read("SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE):
             return {}
-        answered, failed = Counter[str](), Counter[str]()
+        success_counts, failure_counts = Counter[str](), Counter[str]()
         for (counts,) in self._read("SELECT counts FROM readings WHERE at > ?", now - MINUTE):
             for model, (successes, failures) in orjson.loads(counts).items():
-                answered[model] += successes
-                failed[model] += failures
+                success_counts[model] += successes
+                failure_counts[model] += failures
         return {
-            model: SloCounts(answered[model], count) for model, count in failed.items() if count
+            model: SloCounts(success_counts[model], count)
+            for model, count in failure_counts.items()
+            if count
         }
 
     def coverage(self, now: int, *, has_rates: bool = False) -> Coverage:
@@ -200,7 +207,7 @@ class SloLedger:
             return Coverage(
                 _observed_until(db),
                 [Downtime(*period) for period in periods],
-                {length: _estimated_failures(db, length, now) for length in _REFRESH_INTERVALS},
+                {window: _estimated_failures(db, window, now) for window in _REFRESH_INTERVALS},
                 _request_rates(db) if has_rates else {},
             )
 
@@ -216,10 +223,12 @@ def _record_increments(db: sqlite3.Connection, counters: RequestCounters, now: i
     rows, totals = list[_Row](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
     for replica, models in counters.items():
-        previous = {model: counts for model, *counts in db.execute(query, (replica,))}
+        previous_by_model = {model: counts for model, *counts in db.execute(query, (replica,))}
         for model, counts in models.items():
-            before = previous.get(model, (0, 0, 0))
-            answered, failed, late = (new - old for new, old in zip(counts, before, strict=True))
+            previous_counts = previous_by_model.get(model, (0, 0, 0))
+            answered, failed, late = (
+                new - old for new, old in zip(counts, previous_counts, strict=True)
+            )
             # A negative delta means that another writer already stored a newer report.
             if (answered or failed or late) and min(answered, failed, late) >= 0:
                 rows.append((now // SPAN * SPAN, model, answered, failed, late))
@@ -231,9 +240,9 @@ def _record_increments(db: sqlite3.Connection, counters: RequestCounters, now: i
 
 def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
     db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_UPSERT_CLAUSE}", rows)
-    for length in _REFRESH_INTERVALS:
-        start = _totals_start(db, length, now)
-        sums = [(length, *row[1:]) for row in rows if row[0] >= start]
+    for window in _REFRESH_INTERVALS:
+        start = _totals_start(db, window, now)
+        sums = [(window, *row[1:]) for row in rows if row[0] >= start]
         db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_UPSERT_CLAUSE}", sums)
 
 
@@ -246,48 +255,54 @@ def _record_reading(
     """
     counts: dict[str, tuple[int, int]] = {}
     for _, model, answered, failed, _ in rows:
-        before = counts.get(model, (0, 0))
-        counts[model] = before[0] + answered, before[1] + failed
+        previous_counts = counts.get(model, (0, 0))
+        counts[model] = previous_counts[0] + answered, previous_counts[1] + failed
     if counts or uptime:
         reading = now, uptime, sum(failed for _, failed in counts.values()), orjson.dumps(counts)
         db.execute("INSERT INTO readings VALUES (?, ?, ?, ?)", reading)
-    later_uptime = "SELECT TOTAL(uptime) FROM readings AS later WHERE later.rowid > readings.rowid"
-    is_old = f"at <= ? AND (uptime IS NULL OR ({later_uptime}) >= {MINUTE})"
-    db.execute(f"DELETE FROM readings WHERE {is_old}", (now - MINUTE,))
+    uptime_query = "SELECT TOTAL(uptime) FROM readings AS later WHERE later.rowid > readings.rowid"
+    expiry_condition = f"at <= ? AND (uptime IS NULL OR ({uptime_query}) >= {MINUTE})"
+    db.execute(f"DELETE FROM readings WHERE {expiry_condition}", (now - MINUTE,))
 
 
 def _request_rates(db: sqlite3.Connection) -> dict[str, float]:
     """Returns each model's request rate (per µs) over the last minute of uptime."""
-    requests, total = Counter[str](), 0.0
+    requests, total_uptime = Counter[str](), 0.0
     for uptime, counts in db.execute("SELECT uptime, counts FROM readings WHERE uptime NOT NULL"):
-        total += uptime
-        requests.update({model: sum(each) for model, each in orjson.loads(counts).items()})
-    return {model: count / total for model, count in requests.items()} if total else {}
+        total_uptime += uptime
+        requests.update({model: sum(outcomes) for model, outcomes in orjson.loads(counts).items()})
+    return (
+        {model: count / total_uptime for model, count in requests.items()} if total_uptime else {}
+    )
 
 
 def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int) -> None:
-    for start, end, share in periods:
-        extend = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
-        if not db.execute(extend, (end, start, share)).rowcount:
-            db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
+    for start, end, fraction in periods:
+        extend_query = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
+        if not db.execute(extend_query, (end, start, fraction)).rowcount:
+            db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, fraction))
     # Use coarser buckets for older downtime, or a long outage could produce millions of rows.
     steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT_WINDOW + SPAN))
     boundaries = {
-        cut for step, lookback in steps for cut in range((now - lookback) // step * step, now, step)
+        boundary
+        for step, lookback in steps
+        for boundary in range((now - lookback) // step * step, now, step)
     }
     failures = estimate_lost_requests(periods, _request_rates(db), sorted(boundaries))
-    rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
+    rows = [
+        (timestamp // SPAN * SPAN, model, 0, failed, 0) for timestamp, model, failed in failures
+    ]
     _add_rows(db, rows, now)
-    upsert = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
-    estimate_rows = [(at, model, failed) for at, model, _, failed, _ in rows]
-    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert}", estimate_rows)
+    upsert_clause = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
+    estimate_rows = [(timestamp, model, failed) for timestamp, model, _, failed, _ in rows]
+    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert_clause}", estimate_rows)
 
 
-def _estimated_failures(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
+def _estimated_failures(db: sqlite3.Connection, window: int, now: int) -> dict[str, int]:
     """Returns the estimated failures included in a window's running total, by model."""
     query = """SELECT model, SUM(failed) FROM estimates
         WHERE at >= :start AND at - at % :step >= :start GROUP BY model"""
-    values = {"start": _totals_start(db, length, now), "step": _REFRESH_INTERVALS[length]}
+    values = {"start": _totals_start(db, window, now), "step": _REFRESH_INTERVALS[window]}
     return dict(db.execute(query, values))
 
 
@@ -296,22 +311,28 @@ def _observed_until(db: sqlite3.Connection) -> int | None:
     return row[0] if row else None
 
 
-def _totals_start(db: sqlite3.Connection, length: int, now: int) -> int:
+def _totals_start(db: sqlite3.Connection, window: int, now: int) -> int:
     """Returns the start time (UTC µs) of a window's running total."""
-    at = _totals_updated_at(db, length)
-    return ((at if now - at < 2 * _REFRESH_INTERVALS[length] else now) - length) // SPAN * SPAN
+    updated_at = _totals_updated_at(db, window)
+    return (
+        ((updated_at if now - updated_at < 2 * _REFRESH_INTERVALS[window] else now) - window)
+        // SPAN
+        * SPAN
+    )
 
 
-def _totals_updated_at(db: sqlite3.Connection, length: int) -> int:
+def _totals_updated_at(db: sqlite3.Connection, window: int) -> int:
     """Returns when a window's running total was last recomputed (UTC µs)."""
-    row = db.execute("SELECT at FROM summed WHERE length = ?", (length,)).fetchone()
+    row = db.execute("SELECT at FROM summed WHERE length = ?", (window,)).fetchone()
     return row[0] if row else 0
 
 
-def _recompute_totals(db: sqlite3.Connection, length: int, now: int) -> None:
-    """Recomputes the running totals for the window of ``length`` µs."""
-    db.execute("DELETE FROM sums WHERE length = ?", (length,))
-    total = "SELECT ?, model, SUM(answered), SUM(failed), SUM(late) FROM spans"
-    since = (now - length) // SPAN * SPAN
-    db.execute(f"INSERT INTO sums {total} WHERE at >= ? GROUP BY model", (length, since))
-    db.execute("INSERT OR REPLACE INTO summed VALUES (?, ?)", (length, now))
+def _recompute_totals(db: sqlite3.Connection, window: int, now: int) -> None:
+    """Recomputes the running totals for the window of ``window`` µs."""
+    db.execute("DELETE FROM sums WHERE length = ?", (window,))
+    totals_query = "SELECT ?, model, SUM(answered), SUM(failed), SUM(late) FROM spans"
+    window_start = (now - window) // SPAN * SPAN
+    db.execute(
+        f"INSERT INTO sums {totals_query} WHERE at >= ? GROUP BY model", (window, window_start)
+    )
+    db.execute("INSERT OR REPLACE INTO summed VALUES (?, ?)", (window, now))

@@ -41,17 +41,17 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Kubernetes
 
     Raises SettingsError if the settings only work on a single node.
     """
-    pods = build_pod_settings(settings)
+    pod_settings = build_pod_settings(settings)
     templates = Environment(
         loader=FileSystemLoader(_TEMPLATES), undefined=StrictUndefined, keep_trailing_newline=True
     )
     templates.filters["json"] = json.dumps
     manifests = templates.get_template(f"{_MANIFESTS}.j2").render(
         image=json.dumps(image),
-        settings=pods.settings,
-        settings_text=yaml.safe_dump(dict(pods.changed), sort_keys=False).rstrip(),
-        environment=_pod_environment(pods.settings),
-        redis=head_redis(pods.settings),
+        settings=pod_settings.settings,
+        settings_text=yaml.safe_dump(dict(pod_settings.changed), sort_keys=False).rstrip(),
+        environment=_pod_environment(pod_settings.settings),
+        redis=head_redis(pod_settings.settings),
         ray=importlib.metadata.version("ray"),
         home=HOME, local=LOCAL, secrets=SECRETS, webhook=WEBHOOK,
     )  # fmt: skip
@@ -59,7 +59,7 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Kubernetes
     extras = {extra for module, extra in EXTRAS.items() if not is_missing(module)}
     dockerfile = templates.get_template(f"{_DOCKERFILE}.j2").render(
         python=".".join(map(str, sys.version_info[:2])),
-        extras=",".join(sorted(required_extras(pods.settings) | extras)),
+        extras=",".join(sorted(required_extras(pod_settings.settings) | extras)),
         home=HOME, local=LOCAL,
     )  # fmt: skip
     contents = {
@@ -70,7 +70,7 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Kubernetes
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in contents.items():
         (folder / name).write_text(text)
-    return KubernetesExport(tuple(folder / name for name in contents), pods.secrets)
+    return KubernetesExport(tuple(folder / name for name in contents), pod_settings.secrets)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,11 +89,26 @@ class HeadRedis:
 
 def head_redis(settings: Settings) -> HeadRedis | None:
     """Returns the first Redis server configured in the settings, or None."""
-    online, stream = settings.online, settings.stream
+    online_settings, stream_settings = settings.online, settings.stream
     servers = [
-        (stream.log == "redis", stream.redis_url, stream.redis_password_file, "stream.redis"),
-        (online.store == "redis", online.redis_url, online.redis_password_file, "online.redis"),
-        (True, online.cache_redis_url, online.cache_redis_password_file, "online.cache_redis"),
+        (
+            stream_settings.log == "redis",
+            stream_settings.redis_url,
+            stream_settings.redis_password_file,
+            "stream.redis",
+        ),
+        (
+            online_settings.store == "redis",
+            online_settings.redis_url,
+            online_settings.redis_password_file,
+            "online.redis",
+        ),
+        (
+            True,
+            online_settings.cache_redis_url,
+            online_settings.cache_redis_password_file,
+            "online.cache_redis",
+        ),
     ]
     for is_used, url, password_file, name in servers:
         parts = urlsplit(url)
@@ -115,7 +130,7 @@ def _pod_environment(settings: Settings) -> dict[str, str]:
 
 def _version_pins() -> Iterator[str]:
     """Yields a version pin for each installed package, so the image matches this environment."""
-    packages = {each.name.lower(): each.version for each in importlib.metadata.distributions()}
+    packages = {dist.name.lower(): dist.version for dist in importlib.metadata.distributions()}
     for name, version in sorted(packages.items()):
         if name != "tondo" and "+" not in version:
             yield f"{name}=={version}\n"

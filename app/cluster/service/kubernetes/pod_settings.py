@@ -61,9 +61,9 @@ def build_pod_settings(settings: Settings) -> PodSettings:
 
 def _secret_files(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for group, values in data.items():
-        for leaf, value in values.items() if isinstance(values, dict) else ():
-            if leaf.endswith("_file") and value:
-                yield f"{group}.{leaf}", value
+        for key, value in values.items() if isinstance(values, dict) else ():
+            if key.endswith("_file") and value:
+                yield f"{group}.{key}", value
 
 
 def _validate_for_pods(settings: Settings) -> None:
@@ -80,17 +80,19 @@ def _validate_for_pods(settings: Settings) -> None:
 
 def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yields the setting name and address of each server in use."""
-    online, stream = settings.online, settings.stream
-    if online.store == "cassandra":
-        for contact_point in online.cassandra_contact_points.split(","):
+    online_settings, stream_settings = settings.online, settings.stream
+    if online_settings.store == "cassandra":
+        for contact_point in online_settings.cassandra_contact_points.split(","):
             yield "online.cassandra_contact_points", contact_point.strip()
     else:
-        yield "online.redis_url", online.redis_url
-    for server in stream.kafka_servers.split(",") if stream.log == "kafka" else ():
+        yield "online.redis_url", online_settings.redis_url
+    for server in (
+        stream_settings.kafka_servers.split(",") if stream_settings.log == "kafka" else ()
+    ):
         yield "stream.kafka_servers", server.strip()
-    if stream.log == "redis":
-        yield "stream.redis_url", stream.redis_url
-    yield "online.cache_redis_url", online.cache_redis_url
+    if stream_settings.log == "redis":
+        yield "stream.redis_url", stream_settings.redis_url
+    yield "online.cache_redis_url", online_settings.cache_redis_url
     yield "state.url", settings.state.url
     yield "traces.url", settings.traces.url
 
@@ -103,7 +105,7 @@ def _non_default_settings(data: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Returns the settings that differ from the defaults, keyed by group."""
     defaults = load_settings(environ={}).model_dump(mode="json")
     overrides = {
-        group: {leaf: value for leaf, value in values.items() if value != defaults[group][leaf]}
+        group: {key: value for key, value in values.items() if value != defaults[group][key]}
         for group, values in data.items()
         if group not in _EXCLUDED_GROUPS
     }
