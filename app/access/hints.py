@@ -33,34 +33,36 @@ def required_role_for_hint(text: str) -> Role:
     """Returns the lowest role that can run every command mentioned in ``text``."""
     if "TONDO_HOME" in text:
         return Role.OPERATOR
-    return next((role for role, names in _PATTERNS.items() if names.search(text)), Role.VIEWER)
+    return next((role for role, pattern in _PATTERNS.items() if pattern.search(text)), Role.VIEWER)
 
 
-def can_run_commands(who: Identity, text: str, project: str = "") -> bool:
+def can_run_commands(identity: Identity, text: str, project: str = "") -> bool:
     """Checks whether a caller may run the commands in ``text``.
 
     If ``project`` is empty, a sufficient role in any project is enough.
     """
     role = required_role_for_hint(text)
     if role is Role.OPERATOR:
-        return who.may(role, EVERYWHERE)
+        return identity.may(role, EVERYWHERE)
     return role is Role.VIEWER or (
-        who.may(role, project) if project else who.has_role_in_any_project(role)
+        identity.may(role, project) if project else identity.has_role_in_any_project(role)
     )
 
 
-def adapt_hint_to_role(who: Identity, hint: str, project: str = "") -> str:
+def adapt_hint_to_role(identity: Identity, hint: str, project: str = "") -> str:
     """Rewrites an error hint to match the caller's permissions in ``project``.
 
     If a suggested command requires a higher role, the hint tells the caller to ask someone with
     that role. Operator-only steps are removed; other steps remain so they can be passed on.
     """
-    if can_run_commands(who, hint, project):
+    if can_run_commands(identity, hint, project):
         return hint
     sentences = _SENTENCE_END.split(hint)
-    member_steps = [each for each in sentences if required_role_for_hint(each) is not Role.OPERATOR]
+    member_steps = [
+        sentence for sentence in sentences if required_role_for_hint(sentence) is not Role.OPERATOR
+    ]
     text = " ".join(member_steps)
-    if not can_run_commands(who, text, project):
-        member = "an owner" if required_role_for_hint(text) is Role.OWNER else "a developer"
-        text = f"Ask {member} of the project to do this. {text}"
+    if not can_run_commands(identity, text, project):
+        role_phrase = "an owner" if required_role_for_hint(text) is Role.OWNER else "a developer"
+        text = f"Ask {role_phrase} of the project to do this. {text}"
     return text if member_steps == sentences else f"{ASK_OPERATOR} {text}".strip()

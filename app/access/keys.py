@@ -70,7 +70,18 @@ class KeyFile:
         try:
             entries = json.loads(self.path.read_text())
             list_fields = ("only", "projects")
-            keys = [Key(**{**e, **{n: tuple(e.get(n, ())) for n in list_fields}}) for e in entries]
+            keys = [
+                Key(
+                    **{
+                        **entry,
+                        **{
+                            field_name: tuple(entry.get(field_name, ()))
+                            for field_name in list_fields
+                        },
+                    }
+                )
+                for entry in entries
+            ]
         except FileNotFoundError:
             return ()
         except (ValueError, TypeError, AttributeError) as error:
@@ -98,11 +109,11 @@ class KeyFile:
         _validate_key_options(name, only, role, projects)
         secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
-        allowed = stored_patterns(name, only) or ((_CONTROL_API_PATTERN,) if role else ())
-        key = Key(name, _digest(secret), now, allowed, expires_at, role, tuple(projects))
+        allowed_patterns = stored_patterns(name, only) or ((_CONTROL_API_PATTERN,) if role else ())
+        key = Key(name, _digest(secret), now, allowed_patterns, expires_at, role, tuple(projects))
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
-            if any(each.name == name for each in keys):
+            if any(existing_key.name == name for existing_key in keys):
                 raise Conflict(
                     f"key {name!r} already exists",
                     f"Choose another name, or run `tondo keys revoke {name}` first.",
@@ -114,12 +125,12 @@ class KeyFile:
         """Revokes a key, effective within a second. Raises NotFound for an unknown name."""
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
-            remaining = tuple(key for key in keys if key.name != name)
-            if len(remaining) == len(keys):
+            remaining_keys = tuple(key for key in keys if key.name != name)
+            if len(remaining_keys) == len(keys):
                 project = project_of_key(name)  # do not reveal other projects' keys
                 names = [key.name for key in keys if project in ("", key.project)]
                 raise NotFound(f"key {name!r} not found", did_you_mean(name, names, "keys"))
-            self._write(remaining)
+            self._write(remaining_keys)
 
     def find(self, secret: str) -> Key | None:
         """Returns the unexpired key with this secret, or None."""
@@ -135,16 +146,16 @@ class KeyFile:
         write_private(self.path, json.dumps([asdict(key) for key in keys], indent=1))
 
 
-def ensure_operator_key(keys: KeyFile, path: Path) -> bool:
+def ensure_operator_key(key_file: KeyFile, path: Path) -> bool:
     """Writes a new operator key to ``path`` (mode 0600) if the file has no valid key.
 
     Returns whether a key was created.
     """
-    if path.exists() and keys.is_unrestricted(path.read_text().strip()):
+    if path.exists() and key_file.is_unrestricted(path.read_text().strip()):
         return False
     with suppress(NotFound):
-        keys.revoke(OPERATOR)
-    write_private(path, keys.create(OPERATOR))
+        key_file.revoke(OPERATOR)
+    write_private(path, key_file.create(OPERATOR))
     return True
 
 
@@ -160,25 +171,27 @@ def exclusive_file_lock(file: Path) -> Iterator[None]:
 def write_private(path: Path, text: str, *, overwrite: bool = True) -> None:
     """Writes a file atomically, readable only by its owner."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    with atomic_write(path, unique_temporary(path), sync=True, overwrite=overwrite) as temporary:
-        temporary.touch(mode=0o600)
-        temporary.write_text(text)
+    with atomic_write(
+        path, unique_temporary(path), sync=True, overwrite=overwrite
+    ) as temporary_path:
+        temporary_path.touch(mode=0o600)
+        temporary_path.write_text(text)
 
 
 def _validate_key_options(
-    name: str, only: Sequence[str], role: str, projects: Sequence[str]
+    name: str, allowed_patterns: Sequence[str], role: str, projects: Sequence[str]
 ) -> None:
     if not _NAME.fullmatch(name):
         raise BadInput(
             f"{name!r} is not a valid key name",
             "Use only lowercase letters, digits, underscores, periods and hyphens.",
         )
-    for pattern in only:
+    for pattern in allowed_patterns:
         kind, _, name_pattern = pattern.partition("/")
         if kind not in KINDS or not name_pattern:
             raise BadInput(
                 f"invalid key pattern {pattern!r}",
-                f"Use one of {', '.join(f'{each}/NAME' for each in KINDS)}.",
+                f"Use one of {', '.join(f'{valid_kind}/NAME' for valid_kind in KINDS)}.",
             )
     if role and role not in ROLES:
         raise BadInput(f"unknown role {role!r}", did_you_mean(role, ROLES, "roles"))
@@ -190,7 +203,7 @@ def _validate_key_options(
     if projects and not role:
         raise BadInput("a project-scoped key requires a role", f"Choose one of {', '.join(ROLES)}.")
     project = project_of_key(name)
-    if project and (list(projects) != [project] if role else not only):
+    if project and (list(projects) != [project] if role else not allowed_patterns):
         raise BadInput(
             f"key {name} must be limited to project {project}",
             f"Pass --only, or --role with --project {project}.",

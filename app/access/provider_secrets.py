@@ -18,10 +18,10 @@ _REFERENCE = re.compile(r"\benv:(\w+)", re.ASCII)
 
 
 def save_provider_secrets(
-    config: Path, file: Path, environment: Mapping[str, str]
+    config_path: Path, file: Path, environment: Mapping[str, str]
 ) -> frozenset[str]:
     """Saves the secret variables that the gateway config references, and returns their names."""
-    names = frozenset(_REFERENCE.findall(config.read_text()) if config.exists() else ())
+    names = frozenset(_REFERENCE.findall(config_path.read_text()) if config_path.exists() else ())
     secrets = {name: environment[name] for name in names if name in environment}
     if secrets:
         write_private(file, json.dumps({**_read(file), **secrets}))

@@ -50,12 +50,12 @@ class Identity:
 
     def role_in(self, project: str) -> Role | None:
         """Returns the caller's highest role in a project, or None without access."""
-        roles = (self.roles[each] for each in (project, EVERYWHERE) if each in self.roles)
+        roles = (self.roles[scope] for scope in (project, EVERYWHERE) if scope in self.roles)
         return max(roles, default=None)
 
     def has_role_in_any_project(self, role: Role) -> bool:
         """Checks whether the caller has at least ``role`` in any project."""
-        return any(other >= role for other in self.roles.values())
+        return any(granted_role >= role for granted_role in self.roles.values())
 
 
 caller: ContextVar[Identity | None] = ContextVar("tondo_caller", default=None)

@@ -49,7 +49,7 @@ class SingleSignOn:
     """Authenticates users by verifying an identity provider's ID tokens."""
 
     def __init__(self, settings: SignOnSettings, clock: Clock) -> None:
-        extra_audiences = (each.strip() for each in settings.audiences.split(","))
+        extra_audiences = (audience.strip() for audience in settings.audiences.split(","))
         audiences = [settings.client_id, *filter(None, extra_audiences)]
         self._settings = settings
         self._tokens = TokenVerifier(settings.issuer, audiences, clock)
@@ -97,8 +97,8 @@ class SingleSignOn:
         """Checks whether the groups claim was omitted, as Entra does for users in many groups."""
         claim, distributed_claims = self._settings.groups_claim, claims.get("_claim_names")
         is_distributed = isinstance(distributed_claims, Mapping) and claim in distributed_claims
-        is_flagged = claim == "groups" and claims.get("hasgroups") in (True, "true")
-        return not claims.get(claim) and (is_distributed or is_flagged)
+        has_overage_flag = claim == "groups" and claims.get("hasgroups") in (True, "true")
+        return not claims.get(claim) and (is_distributed or has_overage_flag)
 
 
 def report_unlisted_groups(name: str, *, has_roles: bool) -> None:

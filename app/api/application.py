@@ -92,17 +92,17 @@ class _ControlApi(FastAPI):
 
     @cached_property
     def _document(self) -> dict[str, Any]:
-        responses = {
+        response_types = {
             (method, prefix + path): result
             for prefix, group in _MOUNTS
             for (method, path), result in group.results.items()
         }
-        work_results = {
+        background_result_types = {
             (operation.method, _V1 + operation.path): operation.signature.return_annotation
             for _, operation in all_operations()
             if operation.is_long_running
         }
-        document = with_result_schemas(super().openapi(), responses, work_results)
+        document = with_result_schemas(super().openapi(), response_types, background_result_types)
         declare_problems(document)
         return document
 
@@ -132,8 +132,10 @@ def build_app(platform: Platform) -> FastAPI:
         app.add_exception_handler(error_type, handle_request_error)
     for module in (pages, observation_pages, actions):
         app.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
-    labels = {n: spec["by"] for group in known_metrics().values() for n, spec in group.items()}
-    app.state.metrics = RecentMetrics(labels)
+    labels_by_metric = {
+        n: spec["by"] for group in known_metrics().values() for n, spec in group.items()
+    }
+    app.state.metrics = RecentMetrics(labels_by_metric)
     app.state.callers, app.state.sessions = Callers(platform), SessionStore(platform.clock)
     app.state.refusals = Refusals(platform)
     app.add_middleware(

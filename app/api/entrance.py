@@ -71,8 +71,8 @@ class AuthMiddleware:
             send = partial(_send_and_record, request, send)
         try:
             if scope["path"] not in self._public_paths:
-                who = await self._authenticate(self._authorization(request))
-                caller.set(replace(who, project=request.headers.get(PROJECT_HEADER, "")))
+                identity = await self._authenticate(self._authorization(request))
+                caller.set(replace(identity, project=request.headers.get(PROJECT_HEADER, "")))
         except Exception as error:
             if scope["type"] == "websocket":
                 await send({"type": "websocket.close", "code": WS_POLICY_VIOLATION})
@@ -116,17 +116,17 @@ async def _send_and_record(request: HTTPConnection, send: Send, message: Message
 
     These rejections raise no exception, so the error handler never sees them.
     """
-    refusals: Refusals = request.app.state.refusals
-    path, who = request.scope["path"], caller.get()
+    refusal_buffer: Refusals = request.app.state.refusals
+    path, identity = request.scope["path"], caller.get()
     if message["type"] == "websocket.close" and message.get("code") == WS_POLICY_VIOLATION:
-        if who is None:
-            actor = refusals.unauthenticated_actor(request.headers.get("authorization", ""))
-            refusals.add(Refusal(actor, "API", path, "WebSocket: Unauthorized"))
-        elif not who.may(Role.VIEWER, EVERYWHERE):
-            refusals.add(Refusal(who.name, "API", path, "WebSocket: Not Found"))
+        if identity is None:
+            actor = refusal_buffer.unauthenticated_actor(request.headers.get("authorization", ""))
+            refusal_buffer.add(Refusal(actor, "API", path, "WebSocket: Unauthorized"))
+        elif not identity.may(Role.VIEWER, EVERYWHERE):
+            refusal_buffer.add(Refusal(identity.name, "API", path, "WebSocket: Not Found"))
     elif message["type"] == "http.response.start" and message["status"] == 401:
         summary = f"{request.scope['method']}: Unauthorized"
-        refusals.add(Refusal(UNKNOWN, "console", path, summary, "the sign-in failed"))
+        refusal_buffer.add(Refusal(UNKNOWN, "console", path, summary, "the sign-in failed"))
     await send(message)
 
 

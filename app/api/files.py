@@ -72,8 +72,8 @@ async def send_to_folder(
     at: Annotated[int, Query(ge=0)] = 0,
 ) -> UploadedSize:
     """Appends the request body to a file in an uploaded folder at byte offset ``at``."""
-    body, extend = await request.body(), _work_store(platform.home).extend_folder
-    return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
+    body, extend_folder = await request.body(), _work_store(platform.home).extend_folder
+    return {"bytes": await run_in_threadpool(extend_folder, who.name, file, path, at, body)}
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)

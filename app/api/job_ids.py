@@ -43,11 +43,13 @@ class JobIdResolver:
 
     def find(self, name: str) -> Job:
         """Finds a job by ``ID`` or ``ID@PROJECT``. Raises NotFound, or BadInput if ambiguous."""
-        id, _, project = name.partition("@")
+        job_id, _, project = name.partition("@")
         if project:
-            matches = [job for job in self._find_visible(id, [project]) if job.project == project]
+            matches = [
+                job for job in self._find_visible(job_id, [project]) if job.project == project
+            ]
         else:
-            matches = self._find_visible(id, self.who.roles)
+            matches = self._find_visible(job_id, self.who.roles)
         if not matches:
             raise NotFound(f'Job "{name}" not found', _LIST_HINT)
         if len(matches) > 1 and not self.who.may(Role.VIEWER, EVERYWHERE):
@@ -55,38 +57,38 @@ class JobIdResolver:
             raise BadInput(f'job id "{name}" is ambiguous: it exists in several projects', hint)
         return matches[0]
 
-    def allocate_ray_id(self, id: str, project: str) -> str:
+    def allocate_ray_id(self, job_id: str, project: str) -> str:
         """Returns the Ray id to use for a new job.
 
-        Raises BadInput if ``id`` is reserved or already used by a job that the caller can see.
+        Raises BadInput if ``job_id`` is reserved or already used by a job that the caller can see.
         """
-        if id.startswith(job_of("")):
+        if job_id.startswith(job_of("")):
             hint = "Choose another id."
             raise BadInput(f"ids that start with {job_of('')} are reserved for training runs", hint)
-        if self._find_visible(id, [*self.who.roles, project]):
+        if self._find_visible(job_id, [*self.who.roles, project]):
             hint = "Choose a different job id, or omit the id to have one generated."
-            raise BadInput(f'a job with the id "{id}" already exists', hint)
+            raise BadInput(f'a job with the id "{job_id}" already exists', hint)
         if self.who.may(Role.OPERATOR, EVERYWHERE):  # they can see every job, so the id is free
-            return id
+            return job_id
         # These prefixes are reserved for the platform's own view and monitor jobs.
-        is_reserved = id.startswith(tuple(f"{kind}-" for kind in CHORES))
-        return f"{id}@{project}" if is_reserved or self.fetch(id) else id
+        is_reserved = job_id.startswith(tuple(f"{kind}-" for kind in CHORES))
+        return f"{job_id}@{project}" if is_reserved or self.fetch(job_id) else job_id
 
     def list_visible(self, jobs: Iterable[Job]) -> list[tuple[str, Job]]:
         """Returns the jobs visible to the caller, each with an id that ``find`` accepts."""
-        visible = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
+        visible_jobs = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
         if self.who.may(Role.VIEWER, EVERYWHERE):
-            return [(job.ray_id, job) for job in visible]
-        id_counts = Counter(user_job_id(job.ray_id) for job in visible)
+            return [(job.ray_id, job) for job in visible_jobs]
+        id_counts = Counter(user_job_id(job.ray_id) for job in visible_jobs)
         return [
             (
                 job.full_id if id_counts[user_job_id(job.ray_id)] > 1 else user_job_id(job.ray_id),
                 job,
             )
-            for job in visible
+            for job in visible_jobs
         ]
 
-    def _find_visible(self, id: str, projects: Iterable[str]) -> list[Job]:
-        ray_ids = [id, *(f"{id}@{each}" for each in sorted({*projects} - {"", EVERYWHERE}))]
+    def _find_visible(self, job_id: str, projects: Iterable[str]) -> list[Job]:
+        ray_ids = [job_id, *(f"{job_id}@{each}" for each in sorted({*projects} - {"", EVERYWHERE}))]
         jobs = (self.fetch(each) for each in ray_ids)
         return [job for job in jobs if job and self.who.may(Role.VIEWER, job.project)]

@@ -8,7 +8,12 @@ from tondo.app.installation.compose import Platform
 
 
 def list_resource_page(
-    platform: Platform, who: Identity, *kinds: str, limit: int, after: str = "", named: str = ""
+    platform: Platform,
+    identity: Identity,
+    *kinds: str,
+    limit: int,
+    after: str = "",
+    named: str = "",
 ) -> tuple[list[StoredResource], str]:
     """Returns one page of the resources that the caller may view, and the next cursor.
 
@@ -18,7 +23,9 @@ def list_resource_page(
     with platform.catalog() as catalog:
         while len(resources) <= limit:
             batch = catalog.page(*kinds, limit=limit + 1, after=after, named=named)
-            resources += [each for each in batch if who.may(Role.VIEWER, each.resource.project)]
+            resources += [
+                entry for entry in batch if identity.may(Role.VIEWER, entry.resource.project)
+            ]
             if len(batch) <= limit:
                 break
             after = batch[-1].resource.address

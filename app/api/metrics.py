@@ -23,14 +23,16 @@ def metrics(
 
     Project members see only their own stream metrics and gateway costs.
     """
-    recent: RecentMetrics = request.app.state.metrics
+    recent_metrics: RecentMetrics = request.app.state.metrics
     return {
         name: [
             {
                 "labels": line.labels,
-                "points": [(format_time(at), value) for at, value in line.points],
+                "points": [(format_time(timestamp), value) for timestamp, value in line.points],
             }
             for line in lines
         ]
-        for name, lines in visible_lines(recent, platform, who, recent.names).items()
+        for name, lines in visible_lines(
+            recent_metrics, platform, who, recent_metrics.names
+        ).items()
     }

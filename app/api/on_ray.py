@@ -65,12 +65,12 @@ class ApiReplica:
         return self._app
 
 
-def _read_metrics(recent: RecentMetrics, clock: Clock) -> None:
+def _read_metrics(recent_metrics: RecentMetrics, clock: Clock) -> None:
     """Scrapes every node's Prometheus metrics in an endless loop."""
     timer = threading.Event()
     while True:  # scrape before sleeping, because the first sample is the baseline
         try:
-            recent.add(_scrape_nodes(), clock.now())
+            recent_metrics.add(_scrape_nodes(), clock.now())
         except Exception as error:  # e.g. a node has just left; the next scrape may succeed
             _log.info("failed to scrape metrics: %s", error)
         timer.wait(_INTERVAL_S)

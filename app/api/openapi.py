@@ -15,27 +15,29 @@ Route = tuple[str, str]
 
 
 def with_result_schemas(
-    document: dict[str, Any], responses: Mapping[Route, Any], work_results: Mapping[Route, Any]
+    document: dict[str, Any],
+    response_types: Mapping[Route, Any],
+    background_result_types: Mapping[Route, Any],
 ) -> dict[str, Any]:
     """Returns a copy of an OpenAPI document with response schemas added.
 
     For routes that start a background operation, ``x-result`` describes the operation's result.
     """
-    types = dict.fromkeys([*responses.values(), *work_results.values()])
+    types = dict.fromkeys([*response_types.values(), *background_result_types.values()])
     schemas, definitions = TypeAdapter.json_schemas(
-        [(each, "serialization", TypeAdapter(each)) for each in types],
+        [(schema_type, "serialization", TypeAdapter(schema_type)) for schema_type in types],
         ref_template="#/components/schemas/{model}",
     )
     document = deepcopy(document)
     components, paths = document["components"]["schemas"], document["paths"]
-    if clashes := sorted(components.keys() & definitions["$defs"].keys()):
-        raise TypeError(f"request and result schemas have conflicting names: {clashes}")
+    if conflicting_names := sorted(components.keys() & definitions["$defs"].keys()):
+        raise TypeError(f"request and result schemas have conflicting names: {conflicting_names}")
     components.update(definitions["$defs"])
-    for (method, path), result in responses.items():
-        content = {"application/json": {"schema": schemas[result, "serialization"]}}
+    for (method, path), result_type in response_types.items():
+        content = {"application/json": {"schema": schemas[result_type, "serialization"]}}
         paths[path][method.lower()]["responses"]["200"]["content"] = content
-    for (method, path), result in work_results.items():
-        paths[path][method.lower()]["x-result"] = schemas[result, "serialization"]
+    for (method, path), result_type in background_result_types.items():
+        paths[path][method.lower()]["x-result"] = schemas[result_type, "serialization"]
     return document
 
 

@@ -41,8 +41,10 @@ def handle_request_error(request: Request, error: Exception) -> Response:
     _audit_failure(request, error, public_error)
     if not isinstance(public_error, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
-        who = caller.get()
-        if who is None or not who.may(Role.OPERATOR, EVERYWHERE):  # only operators can read logs
+        identity = caller.get()
+        if identity is None or not identity.may(
+            Role.OPERATOR, EVERYWHERE
+        ):  # only operators can read logs
             hint = f"Ask an operator to look up the request id {request_id} in the log."
             public_error = TondoError(message_of(public_error)[0], hint)
     if request.url.path.startswith(CONSOLE_PATH):
@@ -58,20 +60,24 @@ def _audit_failure(request: Request, error: Exception, public_error: Exception) 
     is_denied = outcome_of(error) == REFUSED or _is_possible_denial(request, error)
     if is_recorded(error) or not (is_denied or _is_write_request(request)):
         return
-    refusals: Refusals = request.app.state.refusals
+    refusal_buffer: Refusals = request.app.state.refusals
     path, identity = request.scope["path"], caller.get()
     interface = "console" if path.startswith(CONSOLE_PATH) else "API"
     if identity is not None:
         actor = identity.name
     else:
-        session = request.app.state.sessions.authorization(request.cookies.get(COOKIE, ""))
-        authorization = request.headers.get("authorization") or session
-        is_page = interface == "console" and request.method == "GET"
-        if is_page and not authorization and isinstance(error, Unauthorized):
+        session_authorization = request.app.state.sessions.authorization(
+            request.cookies.get(COOKIE, "")
+        )
+        authorization = request.headers.get("authorization") or session_authorization
+        is_page_view = interface == "console" and request.method == "GET"
+        if is_page_view and not authorization and isinstance(error, Unauthorized):
             return  # a redirect to the sign-in page is not a denial
-        actor = refusals.unauthenticated_actor(authorization)
+        actor = refusal_buffer.unauthenticated_actor(authorization)
     summary = f"{request.method}: {status_of(public_error)[1]}"
-    refusals.add(Refusal(actor, interface, path, summary, reason_for(public_error), is_denied))
+    refusal_buffer.add(
+        Refusal(actor, interface, path, summary, reason_for(public_error), is_denied)
+    )
 
 
 def _is_possible_denial(request: Request, error: Exception) -> bool:
@@ -79,8 +85,8 @@ def _is_possible_denial(request: Request, error: Exception) -> bool:
 
     Some routes do their own access checks and report other projects' resources as not found.
     """
-    is_checked = SUBJECTS.keys() & request.path_params.keys()
-    return isinstance(error, NotFound) and not is_checked and not _can_view_all_projects()
+    subject_parameters = SUBJECTS.keys() & request.path_params.keys()
+    return isinstance(error, NotFound) and not subject_parameters and not _can_view_all_projects()
 
 
 def _is_write_request(request: Request) -> bool:
@@ -110,9 +116,11 @@ def _translate_error(request: Request, error: Exception) -> Exception:
         if error.status_code == 503:
             return Unavailable("too many uploads are in progress", "Try again later.")
         if error.status_code == 405:
-            allowed = (error.headers or {}).get("Allow", "")
+            allowed_methods = (error.headers or {}).get("Allow", "")
             return WrongMethod(
-                f"{path} does not accept {request.method}", f"Use {allowed}.", allowed
+                f"{path} does not accept {request.method}",
+                f"Use {allowed_methods}.",
+                allowed_methods,
             )
         if error.status_code == 404:
             message = f"route {request.method} {path} not found"
@@ -132,8 +140,8 @@ def sanitize_error(error: Exception) -> Exception:
     if isinstance(error, OverflowError | UnicodeError):
         message = f"the request contains a value that cannot be stored: {error}"
         return BadInput(message, "Numbers must fit in 64 bits, and strings must be valid Unicode.")
-    if isinstance(error, TondoError) and (who := caller.get()) is not None:
-        error.hint = adapt_hint_to_role(who, error.hint)
+    if isinstance(error, TondoError) and (identity := caller.get()) is not None:
+        error.hint = adapt_hint_to_role(identity, error.hint)
     if isinstance(error, TondoError) and not _can_view_all_projects():
         error.what, error.hint = strip_suggestions(error.what), strip_suggestions(error.hint)
     return BadInput(error.what, error.hint) if isinstance(error, AppError) else error

@@ -12,7 +12,11 @@ from tondo.app.installation.compose import Platform
 
 
 def visible_lines(
-    recent: RecentMetrics, platform: Platform, who: Identity, metrics: Collection[str], by: int = 0
+    recent_metrics: RecentMetrics,
+    platform: Platform,
+    identity: Identity,
+    metrics: Collection[str],
+    by: int = 0,
 ) -> dict[str, list[MetricLine]]:
     """Returns the metric series visible to the caller; see ``RecentMetrics.lines`` for ``by``.
 
@@ -20,20 +24,24 @@ def visible_lines(
     they require a role in all projects.
     """
     now = platform.clock.now()
-    if who.may(Role.VIEWER, EVERYWHERE):
-        return {name: recent.lines(name, now, by) for name in metrics}
+    if identity.may(Role.VIEWER, EVERYWHERE):
+        return {name: recent_metrics.lines(name, now, by) for name in metrics}
     with platform.catalog() as catalog:
         projects = projects_by_subject(catalog.resources("Source"))
 
     def is_visible(label: str, value: str) -> bool:
         project = value if label == "project" else projects.get(f"streams/{value}", "")
-        return who.may(Role.VIEWER, project)
+        return identity.may(Role.VIEWER, project)
 
-    labels = {
-        name: each["by"] for group in known_metrics().values() for name, each in group.items()
+    labels_by_metric = {
+        name: description["by"]
+        for group in known_metrics().values()
+        for name, description in group.items()
     }
     return {
-        name: [line for line in recent.lines(name, now) if is_visible(names[0], line.labels[0])]
-        for name, names in labels.items()
+        name: [
+            line for line in recent_metrics.lines(name, now) if is_visible(names[0], line.labels[0])
+        ]
+        for name, names in labels_by_metric.items()
         if name in metrics and names and names[0] in ("project", "stream")
     }

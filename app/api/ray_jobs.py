@@ -121,38 +121,40 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
     }
     project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT, ""))
     metadata |= {ray_jobs.PROJECT: project, "by": who.name}
-    if parent := who.job if isinstance(who, Delegate) else "":
-        metadata[ray_jobs.PARENT] = parent
-    id = request.submission_id or f"raysubmit_{token_hex(8)}"
-    attempt = audit_attempt(platform, _KIND, id, "submit", _entrypoint_program(request.entrypoint))
-    with attempt, job_admission(platform, project, parent):  # the lock also reserves the id
-        ray_id = _job_id_resolver(platform, who).allocate_ray_id(id, project)
+    if parent_job := who.job if isinstance(who, Delegate) else "":
+        metadata[ray_jobs.PARENT] = parent_job
+    job_id = request.submission_id or f"raysubmit_{token_hex(8)}"
+    attempt = audit_attempt(
+        platform, _KIND, job_id, "submit", _entrypoint_program(request.entrypoint)
+    )
+    with attempt, job_admission(platform, project, parent_job):  # the lock also reserves the id
+        ray_id = _job_id_resolver(platform, who).allocate_ray_id(job_id, project)
         submitter = submitter_for(platform, who, project)
-        identity = submitter_variables(
+        identity_variables = submitter_variables(
             submitter and replace(submitter, job=ray_id, host=http.url.netloc)
         )
-        job = _with_identity(request.model_dump(exclude_none=True), identity)
+        job = _with_identity(request.model_dump(exclude_none=True), identity_variables)
         body = orjson.dumps(job | {"submission_id": ray_id, "metadata": metadata})
-        response = _forward_change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
+        response = _forward_change(platform, f"submit {job_id}", "POST", "jobs/", body, ray_id)
     return Response(
         _restore_job_id(bytes(response.body).decode(), ray_id), media_type=response.media_type
     )
 
 
-def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[str, Any]:
+def _with_identity(job: Mapping[str, Any], identity_variables: Mapping[str, str]) -> dict[str, Any]:
     """Adds the submitter's identity to a job's environment variables.
 
     Address variables that the job sets explicitly are not overridden.
     """
-    environment = _without_identity(job.get("runtime_env"))
-    variables = {**identity, **environment.get("env_vars", {})}
-    has_custom_python = any(map(environment.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
+    runtime_env = _without_identity(job.get("runtime_env"))
+    variables = {**identity_variables, **runtime_env.get("env_vars", {})}
+    has_custom_python = any(map(runtime_env.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
         job["entrypoint"]
     )
     if has_custom_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
         # Ray could not import our module there, and its state API would fail with the job client.
         del variables[JOBS_VARIABLE]
-    return {**job, "runtime_env": {**environment, "env_vars": variables}}
+    return {**job, "runtime_env": {**runtime_env, "env_vars": variables}}
 
 
 def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
@@ -178,10 +180,11 @@ def _entrypoint_program(entrypoint: str) -> str:
 @routes.add("GET", "/jobs/", Role.VIEWER, Scope.CHOSEN)
 def list_jobs(platform: PlatformDep, who: Caller) -> list[RayJobDetails]:
     """Lists the jobs in projects that the caller can access."""
-    families = projects_by_family(platform)
+    family_projects = projects_by_family(platform)
     details: list[RayJobDetails] = orjson.loads(_forward(platform, "GET", "jobs/").body)
     jobs = (
-        Job(data["submission_id"] or "", data, _job_project(data, families)) for data in details
+        Job(data["submission_id"] or "", data, _job_project(data, family_projects))
+        for data in details
     )
     return [
         _job_details(who, job, name)
@@ -207,10 +210,10 @@ def logs(platform: PlatformDep, who: Caller, job: JobName) -> Response:
 @routes.websocket("/jobs/{job}/logs/tail")
 async def follow(socket: WebSocket, job: str) -> None:
     """Streams a job's logs until it exits."""
-    platform, who = socket.app.state.platform, caller.get()
-    assert who is not None, "the middleware has not authenticated the caller"
+    platform, identity = socket.app.state.platform, caller.get()
+    assert identity is not None, "the middleware has not authenticated the caller"
     try:
-        ray_id = (await run_in_threadpool(_job_id_resolver(platform, who).find, job)).ray_id
+        ray_id = (await run_in_threadpool(_job_id_resolver(platform, identity).find, job)).ray_id
         client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
     except TondoError:
         await socket.close(WS_POLICY_VIOLATION)
@@ -241,24 +244,26 @@ def delete(platform: PlatformDep, who: Caller, job: JobName) -> Response:
         return _forward_change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
 
 
-def _authorize_change(platform: Platform, who: Identity, name: str) -> str:
+def _authorize_change(platform: Platform, identity: Identity, name: str) -> str:
     """Checks that the caller can stop or delete a job, and returns its Ray id.
 
     Jobs without a project require the operator role.
     """
-    job = _job_id_resolver(platform, who).find(name)
-    require_role(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
+    job = _job_id_resolver(platform, identity).find(name)
+    require_role(
+        identity, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE
+    )
     return job.ray_id
 
 
 def _forward_change(
-    platform: Platform, change: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
+    platform: Platform, action: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
 ) -> Response:
     """Forwards a write request to Ray. Raises BadInput if Ray rejects it."""
     response = _forward(platform, method, path, body)
     if response.status_code != 200:
         reason = _restore_job_id(bytes(response.body).decode().strip().rpartition("\n")[2], ray_id)
-        raise BadInput(f"Ray failed to {change}: {reason}", "List the jobs: ray job list")
+        raise BadInput(f"Ray failed to {action}: {reason}", "List the jobs: ray job list")
     return response
 
 
@@ -267,25 +272,25 @@ def _restore_job_id(text: str, ray_id: str) -> str:
     return text.replace(ray_id, ray_jobs.user_job_id(ray_id))
 
 
-def _resolve_job_project(platform: Platform, who: Identity, requested_project: str) -> str:
+def _resolve_job_project(platform: Platform, identity: Identity, requested_project: str) -> str:
     """Returns a new job's project, or "" for an operator's job.
 
     Raises BadInput if the project is ambiguous, Forbidden if the caller cannot run code in it, and
     NotFound if it does not exist.
     """
-    project = requested_project or scope_to_caller(platform, who).project
-    if not project and not who.may(Role.OPERATOR, EVERYWHERE):
+    project = requested_project or scope_to_caller(platform, identity).project
+    if not project and not identity.may(Role.OPERATOR, EVERYWHERE):
         hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
         raise BadInput("the job does not specify a project", hint)
-    authorize_code_upload(platform.settings, who, project or EVERYWHERE)
+    authorize_code_upload(platform.settings, identity, project or EVERYWHERE)
     if project:
         with platform.catalog() as catalog:
             catalog.get("Project", project)
     return project
 
 
-def _job_id_resolver(platform: Platform, who: Identity) -> JobIdResolver:
-    def fetch(ray_id: str) -> Job | None:
+def _job_id_resolver(platform: Platform, identity: Identity) -> JobIdResolver:
+    def fetch_job(ray_id: str) -> Job | None:
         response = _forward(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
         if response.status_code == 404:
             return None
@@ -295,25 +300,25 @@ def _job_id_resolver(platform: Platform, who: Identity) -> JobIdResolver:
         data: RayJobDetails = orjson.loads(response.body)
         return Job(ray_id, data, _job_project(data, projects_by_family(platform)))
 
-    return JobIdResolver(who, fetch)
+    return JobIdResolver(identity, fetch_job)
 
 
-def _job_project(job: RayJobDetails, families: Mapping[str, str]) -> str:
+def _job_project(job: RayJobDetails, family_projects: Mapping[str, str]) -> str:
     """Returns a job's project, or "" for platform and operator jobs."""
     metadata = job["metadata"] or {}
-    return metadata.get(ray_jobs.PROJECT) or families.get(metadata.get("model", ""), "")
+    return metadata.get(ray_jobs.PROJECT) or family_projects.get(metadata.get("model", ""), "")
 
 
-def _job_details(who: Identity, job: Job, name: str) -> RayJobDetails:
+def _job_details(identity: Identity, job: Job, name: str) -> RayJobDetails:
     """Returns a job's details. Only owners see its environment, which may contain secrets."""
-    data, is_owner = job.data.copy(), who.may(Role.OWNER, job.project)
-    data["runtime_env"] = _without_identity(data.get("runtime_env")) if is_owner else {}
-    if data["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
-        data["submission_id"] = name
-    metadata = data["metadata"] or {}
-    if parent := metadata.get(ray_jobs.PARENT):
-        data["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.user_job_id(parent)}
-    return data
+    details, is_owner = job.data.copy(), identity.may(Role.OWNER, job.project)
+    details["runtime_env"] = _without_identity(details.get("runtime_env")) if is_owner else {}
+    if details["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
+        details["submission_id"] = name
+    metadata = details["metadata"] or {}
+    if parent_job := metadata.get(ray_jobs.PARENT):
+        details["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.user_job_id(parent_job)}
+    return details
 
 
 def _forward(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:

@@ -53,23 +53,29 @@ class RecentMetrics:
             each for family in text_string_to_metric_families(text) for each in family.samples
         ]
         with self._lock:
-            is_first, self._has_baseline = not self._has_baseline, True
-            step = self._steps.setdefault(now // STEP * STEP, {})
+            is_first_scrape, self._has_baseline = not self._has_baseline, True
+            minute_values = self._steps.setdefault(now // STEP * STEP, {})
             for sample in samples:
                 name = sample.name.removeprefix(PREFIX).removesuffix("_bucket")
                 if name not in self._label_names:
                     continue
                 labels = tuple(sample.labels.get(label, "") for label in self._label_names[name])
-                values = step.setdefault(name, defaultdict(float))
+                values = minute_values.setdefault(name, defaultdict(float))
                 if not name.endswith((_MS, _TOTAL)):
                     values[labels] = max(values[labels], sample.value)
                     continue
                 key = sample.name, frozenset(sample.labels.items())
-                increase = self._counter_increase(key, sample.value, now, is_first)
+                increase = self._counter_increase(key, sample.value, now, is_first_scrape)
                 values[(*labels, sample.labels["le"]) if name.endswith(_MS) else labels] += increase
-            self._steps = {at: each for at, each in self._steps.items() if at > now - RETENTION}
+            self._steps = {
+                timestamp: each
+                for timestamp, each in self._steps.items()
+                if timestamp > now - RETENTION
+            }
             self._last_samples = {
-                key: last for key, last in self._last_samples.items() if last[1] > now - RETENTION
+                key: last_sample
+                for key, last_sample in self._last_samples.items()
+                if last_sample[1] > now - RETENTION
             }
 
     def lines(self, name: str, now: int, by: int = 0) -> list[MetricLine]:
@@ -79,31 +85,33 @@ class RecentMetrics:
         """
         with self._lock:
             steps = [
-                (at, dict(step[name]))
-                for at, step in sorted(self._steps.items())
-                if name in step and at < now // STEP * STEP
+                (timestamp, dict(step[name]))
+                for timestamp, step in sorted(self._steps.items())
+                if name in step and timestamp < now // STEP * STEP
             ]
         series: defaultdict[Labels, list[tuple[int, float]]] = defaultdict(list)
-        for at, values in steps:
+        for timestamp, values in steps:
             if name.endswith(_MS):
                 values = _quantiles(values, by)
             scale = STEP / SECOND if name.endswith(_TOTAL) else 1.0
             for labels, value in values.items():
-                series[labels].append((at, value / scale))
+                series[labels].append((timestamp, value / scale))
         return [MetricLine(labels, tuple(points)) for labels, points in sorted(series.items())]
 
-    def _counter_increase(self, key: SeriesKey, value: float, now: int, is_first: bool) -> float:
+    def _counter_increase(
+        self, key: SeriesKey, value: float, now: int, is_first_scrape: bool
+    ) -> float:
         """Returns a counter's increase. New and reset counters count from zero."""
-        previous, _ = self._last_samples.get(key, (value if is_first else 0.0, 0))
+        previous_value, _ = self._last_samples.get(key, (value if is_first_scrape else 0.0, 0))
         self._last_samples[key] = value, now
-        return value - previous if value >= previous else value
+        return value - previous_value if value >= previous_value else value
 
 
-def _quantiles(buckets: Mapping[Labels, float], by: int) -> dict[Labels, float]:
+def _quantiles(buckets: Mapping[Labels, float], group_label_count: int) -> dict[Labels, float]:
     """Computes the quantiles of a histogram whose last label is the bucket's upper bound."""
     groups: defaultdict[Labels, defaultdict[float, float]] = defaultdict(lambda: defaultdict(float))
     for (*labels, upper_bound), count in buckets.items():
-        groups[tuple(labels[:by])][float(upper_bound)] += count
+        groups[tuple(labels[:group_label_count])][float(upper_bound)] += count
     return {
         (*labels, name): estimate_quantile(sorted(counts.items()), fraction)
         for labels, counts in groups.items()

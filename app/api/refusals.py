@@ -16,8 +16,8 @@ class Refusals:
     The buffer is flushed after ``wait_s`` seconds.
     """
 
-    def __init__(self, platform: Platform, wait_s: float = 0.5) -> None:
-        self._buffer = RefusalBuffer(partial(record_refusals, platform), wait_s)
+    def __init__(self, platform: Platform, flush_delay_s: float = 0.5) -> None:
+        self._buffer = RefusalBuffer(partial(record_refusals, platform), flush_delay_s)
         self._keys = FileKeys(platform.home.keys, platform.clock)
 
     def add(self, refusal: Refusal) -> None:

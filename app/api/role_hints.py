@@ -16,11 +16,11 @@ _OPTIONAL_CODE_UPLOAD_ROUTES = {("POST", "/runs"), ("POST", "/families/{family}/
 
 
 def add_role_hint(
-    settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden
+    settings: Settings, identity: Identity, route: tuple[str, str], error: Forbidden
 ) -> None:
     """Adds the required role to a Forbidden error's hint, or raises a more specific error."""
     if route in _CODE_UPLOAD_ROUTES:
-        authorize_code_upload(settings, who, None)
+        authorize_code_upload(settings, identity, None)
     elif route in _OPTIONAL_CODE_UPLOAD_ROUTES:
         upload_requires_owner = settings.training.sent_code == "on"
         actions = (

@@ -44,11 +44,15 @@ class RouteAccess:
 
     def check(self, request: Request) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
-        platform, who, path = _platform(request), _current_identity(), request.path_params
+        platform, identity, path_params = (
+            _platform(request),
+            _current_identity(),
+            request.path_params,
+        )
         try:
-            path.update(check_caller(platform, who, self.role, self.scope, path))
+            path_params.update(check_caller(platform, identity, self.role, self.scope, path_params))
         except Forbidden as error:
-            add_role_hint(platform.settings, who, self.route, error)
+            add_role_hint(platform.settings, identity, self.route, error)
             raise
 
 
@@ -106,7 +110,7 @@ class Routes(APIRouter):
         return register
 
     def _declare_result(
-        self, method: str, path: str, handler: Callable[..., Any], result: Any = None
+        self, method: str, path: str, handler: Callable[..., Any], result_type: Any = None
     ) -> Any:
         """Records a route's result type and returns the ``response_model`` for FastAPI.
 
@@ -115,19 +119,19 @@ class Routes(APIRouter):
         Python APIs would return different results.
         """
         return_type = inspect.signature(handler, eval_str=True).return_annotation
-        is_raw = return_type is Page or Response in getattr(return_type, "__mro__", ())
-        if result is not None or not is_raw:
-            self.results[method, path] = result or return_type
-        return None if is_raw else Any
+        is_raw_response = return_type is Page or Response in getattr(return_type, "__mro__", ())
+        if result_type is not None or not is_raw_response:
+            self.results[method, path] = result_type or return_type
+        return None if is_raw_response else Any
 
     def add_operation(self, operation: AnyOperation) -> None:
         """Registers a route for an operation."""
-        is_page = operation.signature.return_annotation is Page
-        options = {"response_class": HTMLResponse} if is_page else {}
-        declare = self.add(
+        returns_page = operation.signature.return_annotation is Page
+        options = {"response_class": HTMLResponse} if returns_page else {}
+        register_route = self.add(
             operation.method, operation.path, operation.role, operation.scope, **options
         )
-        declare(_build_handler(operation))
+        register_route(_build_handler(operation))
 
 
 def _build_handler(operation: AnyOperation) -> Callable[..., Any]:

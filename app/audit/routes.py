@@ -42,19 +42,21 @@ async def changes(
         await asyncio.sleep(_POLL_S)
 
 
-def _visible_changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
+def _visible_changes(
+    platform: Platform, identity: Identity, since: str, limit: int
+) -> ChangeFeedPage:
     """Returns a page of the changes that the caller may view.
 
     Changes to deleted resources are visible only to callers with access to all projects.
     """
     page = changes_since(platform, since, limit)
-    if not who.may(Role.OPERATOR, EVERYWHERE):
+    if not identity.may(Role.OPERATOR, EVERYWHERE):
         page["changes"] = [row for row in page["changes"] if not _is_refusal(row)]
-    if not page["changes"] or who.may(Role.VIEWER, EVERYWHERE):
+    if not page["changes"] or identity.may(Role.VIEWER, EVERYWHERE):
         return page
-    project_of = subject_project_lookup(platform)
-    rows = filter_visible(page["changes"], who, lambda row: project_of(row["subject"]))
-    return {**page, "changes": [redact_entry(who, row) for row in rows]}
+    lookup_project = subject_project_lookup(platform)
+    rows = filter_visible(page["changes"], identity, lambda row: lookup_project(row["subject"]))
+    return {**page, "changes": [redact_entry(identity, row) for row in rows]}
 
 
 def _is_refusal(row: WatchedChange) -> bool:

@@ -17,19 +17,19 @@ _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 
 
 def bare_number_warnings(
-    spec: Any, formatted: Any, path: tuple[str | int, ...] = ()
+    spec: Any, display_spec: Any, path: tuple[str | int, ...] = ()
 ) -> Iterator[tuple[tuple[str | int, ...], str]]:
     """Yields the path and a warning for each valid duration that has no unit."""
-    if isinstance(spec, Mapping) and isinstance(formatted, Mapping):
+    if isinstance(spec, Mapping) and isinstance(display_spec, Mapping):
         for name, value in spec.items():
-            yield from bare_number_warnings(value, formatted.get(name), (*path, name))
-    elif isinstance(spec, list) and isinstance(formatted, list):
-        for index, (value, text) in enumerate(zip(spec, formatted, strict=False)):
+            yield from bare_number_warnings(value, display_spec.get(name), (*path, name))
+    elif isinstance(spec, list) and isinstance(display_spec, list):
+        for index, (value, text) in enumerate(zip(spec, display_spec, strict=False)):
             yield from bare_number_warnings(value, text, (*path, index))
-    elif _DURATION.fullmatch(str(formatted)):
+    elif _DURATION.fullmatch(str(display_spec)):
         number = spec.meaning if isinstance(spec, Unquoted) else spec
         if isinstance(number, int | float) and number and number is not True:
-            yield path, _bare_number_warning(int(number), formatted)
+            yield path, _bare_number_warning(int(number), display_spec)
 
 
 def _bare_number_warning(number: int, duration: str) -> str:
@@ -39,24 +39,24 @@ def _bare_number_warning(number: int, duration: str) -> str:
     return f"is {duration}, {reason}. Add the unit: {duration}, {number}ms or {number}s."
 
 
-def check_bare_numbers(path: str, spec: Any, formatted: Any) -> None:
+def check_bare_numbers(path: str, spec: Any, display_spec: Any) -> None:
     """Raises BadInput for a number such as ``every: 300``, which would be read as microseconds.
 
-    ``formatted`` is a copy of the spec with durations and timestamps formatted as strings. It is
+    ``display_spec`` is a copy of the spec with durations and timestamps formatted as strings. It is
     used to identify the fields to check.
     """
-    if isinstance(spec, Mapping) and isinstance(formatted, Mapping):
+    if isinstance(spec, Mapping) and isinstance(display_spec, Mapping):
         for name, value in spec.items():
-            check_bare_numbers(f"{path}.{name}", value, formatted.get(name))
-    elif isinstance(spec, list | tuple) and isinstance(formatted, list):
-        for index, (value, text) in enumerate(zip(spec, formatted, strict=False)):
+            check_bare_numbers(f"{path}.{name}", value, display_spec.get(name))
+    elif isinstance(spec, list | tuple) and isinstance(display_spec, list):
+        for index, (value, text) in enumerate(zip(spec, display_spec, strict=False)):
             check_bare_numbers(f"{path}.{index}", value, text)
-    elif isinstance(spec, int | float) and isinstance(formatted, str) and not is_duration(spec):
+    elif isinstance(spec, int | float) and isinstance(display_spec, str) and not is_duration(spec):
         number = int(spec)
-        if _DURATION.fullmatch(formatted) and (0 < number < MILLISECOND or lacks_unit(number)):
+        if _DURATION.fullmatch(display_spec) and (0 < number < MILLISECOND or lacks_unit(number)):
             raise BadInput(
-                f"{path}: {number} has no unit and would be read as microseconds ({formatted})",
+                f"{path}: {number} has no unit and would be read as microseconds ({display_spec})",
                 duration_hint(number, as_text=True),
             )
-        if _TIME.fullmatch(formatted):
+        if _TIME.fullmatch(display_spec):
             check_microseconds(number)

@@ -15,13 +15,15 @@ from tondo.serving.inputs.policy import ServingPolicy
 
 def chains_by_model_name(resources: Iterable[Resource]) -> Mapping[str, Resource]:
     """Returns the Chain resources, keyed by the model name that clients request."""
-    chains = (each for each in resources if each.kind == "Chain")
-    return {each.spec["model"] or each.name: each for each in chains}
+    chains = (resource for resource in resources if resource.kind == "Chain")
+    return {resource.spec["model"] or resource.name: resource for resource in chains}
 
 
 def prediction_log_projects(resources: Collection[Resource]) -> dict[str, str]:
     """Maps each model family and chain to the project that owns its prediction log."""
-    projects = {each.name: each.project for each in resources if each.kind == "ModelFamily"}
+    projects = {
+        resource.name: resource.project for resource in resources if resource.kind == "ModelFamily"
+    }
     return projects | {
         name: chain.project for name, chain in chains_by_model_name(resources).items()
     }
@@ -36,16 +38,16 @@ def chain_policies(resources: Collection[Resource]) -> Iterator[ServingPolicy]:
             model=name,
             tier=project.tier,
             late_us=int(project.slo.p99_ms * MILLISECOND),
-            chain={part: chain.spec[part] for part in ("parts", "weights")},
+            chain={field: chain.spec[field] for field in ("parts", "weights")},
         )
 
 
 def check_chains(resources: Collection[Resource]) -> None:
     """Raises DefinitionError if a chain's name is taken or its models cannot be combined."""
     deployments = served_models(resources)
-    families = {each.name: each for each in resources if each.kind == "ModelFamily"}
+    families = {resource.name: resource for resource in resources if resource.kind == "ModelFamily"}
     name_owners = families | deployments
-    for chain in (each for each in resources if each.kind == "Chain"):
+    for chain in (resource for resource in resources if resource.kind == "Chain"):
         name = chain.spec["model"] or chain.name
         if name in name_owners:
             message = f"{chain.address}: name {name} is already used by {name_owners[name].address}"
@@ -63,9 +65,9 @@ def check_chains(resources: Collection[Resource]) -> None:
                 )
 
 
-def chain_uses_deployment(other: Resource, resource: Resource) -> bool:
-    """Whether ``other`` is a chain that includes the model served by ``resource``."""
-    if (other.kind, resource.kind) != ("Chain", "Deployment"):
+def chain_uses_deployment(candidate: Resource, resource: Resource) -> bool:
+    """Whether ``candidate`` is a chain that includes the model served by ``resource``."""
+    if (candidate.kind, resource.kind) != ("Chain", "Deployment"):
         return False
     model_name = DeploymentSpec.model_validate(resource.spec).served_as
-    return model_name in [part["model"] for part in other.spec["parts"]]
+    return model_name in [part["model"] for part in candidate.spec["parts"]]

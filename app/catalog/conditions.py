@@ -127,10 +127,10 @@ class _Evaluator:
             case ast.Compare(left=left, ops=ops, comparators=others):
                 comparisons = zip([left, *others], ops, others, strict=False)
                 return _combine_booleans(
-                    [self._evaluate_comparison(*each) for each in comparisons], False
+                    [self._evaluate_comparison(*comparison) for comparison in comparisons], False
                 )
-        allowed = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
-        raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", allowed)
+        syntax_hint = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
+        raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", syntax_hint)
 
     def _resolve_name(self, node: ast.expr) -> Any:
         """Looks up a variable such as ``champion.metrics.auc`` and records its value."""
@@ -152,11 +152,13 @@ class _Evaluator:
     def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
         left_value = self._evaluate_scalar(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
-            members = [self._evaluate_right_operand(left, left_value, each) for each in right.elts]
-            is_in = _combine_booleans(
+            members = [
+                self._evaluate_right_operand(left, left_value, element) for element in right.elts
+            ]
+            is_member = _combine_booleans(
                 [_compare(operator.eq, left_value, member) for member in members], True
             )
-            return is_in if is_in is None else is_in == isinstance(op, ast.In)
+            return is_member if is_member is None else is_member == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
             raise BadInput(f"unsupported comparison with {ast.unparse(right)!r}", _COMPARISON_HINT)
         return _compare(
@@ -170,11 +172,17 @@ class _Evaluator:
         right_value = self._evaluate_scalar(right)
         if left_value is not None:
             self._require_type(_type_name(left_value), right, right_value)
-        for node, opposite in ((left, right), (right, left)):
-            allowed = self.choices.get(ast.unparse(node))
-            if allowed and isinstance(opposite, ast.Constant) and opposite.value not in allowed:
-                message = f"{opposite.value!r} is not a valid value for {ast.unparse(node)!r}"
-                raise BadInput(message, did_you_mean(str(opposite.value), allowed, "values"))
+        for node, other_operand in ((left, right), (right, left)):
+            allowed_values = self.choices.get(ast.unparse(node))
+            if (
+                allowed_values
+                and isinstance(other_operand, ast.Constant)
+                and other_operand.value not in allowed_values
+            ):
+                message = f"{other_operand.value!r} is not a valid value for {ast.unparse(node)!r}"
+                raise BadInput(
+                    message, did_you_mean(str(other_operand.value), allowed_values, "values")
+                )
         return right_value
 
     def _evaluate_scalar(self, node: ast.expr) -> Any:
@@ -185,11 +193,13 @@ class _Evaluator:
             raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE}")
         return value
 
-    def _require_type(self, kind: str, node: ast.expr, value: Any) -> Any:
+    def _require_type(self, expected_type: str, node: ast.expr, value: Any) -> Any:
         """Returns ``value`` after checking that it is None or has the expected type."""
-        if value is None or _type_name(value) == kind:
+        if value is None or _type_name(value) == expected_type:
             return value
-        raise BadInput(f"{ast.unparse(node)!r} must be {kind}, got {_type_name(value)}", _EXAMPLE)
+        raise BadInput(
+            f"{ast.unparse(node)!r} must be {expected_type}, got {_type_name(value)}", _EXAMPLE
+        )
 
 
 def _apply_arithmetic(op: ast.operator, left: float, right: float) -> float | None:

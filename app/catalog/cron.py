@@ -59,7 +59,7 @@ def times_after(cron: str, zone: str, after: int) -> Iterator[int]:
 
 def times_between(cron: str, zone: str, start: int, end: int) -> list[int]:
     """Returns the scheduled times in [start, end), in UTC µs."""
-    return list(takewhile(lambda at: at < end, times_after(cron, zone, start - 1)))
+    return list(takewhile(lambda timestamp: timestamp < end, times_after(cron, zone, start - 1)))
 
 
 def latest_time(cron: str, zone: str, earliest: int, now: int) -> int:

@@ -18,7 +18,10 @@ def with_default_slo(desired: Resource, applied: Resource | None) -> Resource:
         return desired
     spec = ProjectSpec.model_validate(desired.spec).model_dump(mode="json")
     if applied is not None:
-        previous = ProjectSpec.model_validate(applied.spec)
-        if previous.tier == spec["tier"] and previous.slo.availability == Slo().availability:
-            spec["slo"]["availability"] = previous.slo.availability
+        previous_spec = ProjectSpec.model_validate(applied.spec)
+        if (
+            previous_spec.tier == spec["tier"]
+            and previous_spec.slo.availability == Slo().availability
+        ):
+            spec["slo"]["availability"] = previous_spec.slo.availability
     return replace(desired, spec=spec)

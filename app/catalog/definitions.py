@@ -29,8 +29,14 @@ def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
 
 def _dependency_order(resource: Resource) -> tuple[bool, int]:
     """Returns a sort key by kind, placing sources with joins after the views that they join."""
-    order = {"Entity": 0, "Source": 1, "FeatureView": 2, "RequestView": 3, "FeatureService": 4}
-    definition, rank = resource.definition, order[resource.kind]
+    rank_by_kind = {
+        "Entity": 0,
+        "Source": 1,
+        "FeatureView": 2,
+        "RequestView": 3,
+        "FeatureService": 4,
+    }
+    definition, rank = resource.definition, rank_by_kind[resource.kind]
     source = definition.source if isinstance(definition, FeatureView) else definition
     return rank > 2 or (isinstance(source, Source) and bool(source.joins)), rank
 
@@ -74,26 +80,32 @@ def refresh_nested_definitions(changed: Resource, others: Iterable[Resource]) ->
     """
     if changed.definition is None:
         return [changed]
-    current: dict[str, Definition] = {}
+    definitions_by_address: dict[str, Definition] = {}
     resources = []
-    rest = (resource for resource in others if resource.address != changed.address)
-    for resource in sort_definitions([changed, *rest]):
+    other_resources = (resource for resource in others if resource.address != changed.address)
+    for resource in sort_definitions([changed, *other_resources]):
         definition = resource.definition
         assert definition is not None
-        updated = current[resource.address] = _refresh_nested(definition, current)
-        if resource is changed or updated != definition:
-            resources.append(replace(resource, spec=resource_from_definition(updated).spec))
+        updated_definition = definitions_by_address[resource.address] = _refresh_nested(
+            definition, definitions_by_address
+        )
+        if resource is changed or updated_definition != definition:
+            resources.append(
+                replace(resource, spec=resource_from_definition(updated_definition).spec)
+            )
     return resources
 
 
-def _refresh_nested(definition: Definition, current: Mapping[str, Definition]) -> Definition:
+def _refresh_nested(
+    definition: Definition, definitions_by_address: Mapping[str, Definition]
+) -> Definition:
     def refresh(part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
-        latest = current.get(address)
-        if not isinstance(latest, type(part)):
+        latest_definition = definitions_by_address.get(address)
+        if not isinstance(latest_definition, type(part)):
             message = f"{definition.name} depends on {address}, which no longer exists"
             raise Conflict(message, f"Restore it first: tondo undo {address}")
-        return latest
+        return latest_definition
 
     def refresh_member(member: ServiceMember) -> ServiceMember:
         if isinstance(member, ViewRole):

@@ -151,11 +151,11 @@ def enter_phase(
     operator_message: str = "",
 ) -> RolloutProgress:
     """Returns ``progress`` in the given phase. The start time resets only if the phase changes."""
-    since = progress.since if progress.phase == phase else now
+    phase_start = progress.since if progress.phase == phase else now
     return replace(
         progress,
         phase=phase,
-        since=since,
+        since=phase_start,
         paused=False,
         message=message,
         hint=hint,
@@ -163,7 +163,7 @@ def enter_phase(
     )
 
 
-def status_from_progress(progress: RolloutProgress, now: int, previous: Status) -> Status:
+def status_from_progress(progress: RolloutProgress, now: int, previous_status: Status) -> Status:
     """Converts rollout progress to a status with Ready and Serving conditions."""
     phase = progress.display_phase
     conditions = [
@@ -183,11 +183,15 @@ def status_from_progress(progress: RolloutProgress, now: int, previous: Status) 
                 "Apart", progress.apart == DEDICATED_REPLICAS_READY, "Replicas", progress.apart
             )
         )
-    updated_conditions = [condition.since(previous, now) for condition in conditions]
-    old_serving = previous.condition("Serving")
-    if progress.outage and old_serving is not None and not old_serving.status:
+    updated_conditions = [condition.since(previous_status, now) for condition in conditions]
+    previous_serving_condition = previous_status.condition("Serving")
+    if (
+        progress.outage
+        and previous_serving_condition is not None
+        and not previous_serving_condition.status
+    ):
         updated_conditions[1] = replace(
-            updated_conditions[1], at=old_serving.at
+            updated_conditions[1], at=previous_serving_condition.at
         )  # an outage lasts across phases
     return Status(
         progress.generation, phase, tuple(updated_conditions), _serialize_progress(progress)
@@ -197,8 +201,8 @@ def status_from_progress(progress: RolloutProgress, now: int, previous: Status) 
 def _serving_message(progress: RolloutProgress) -> str:
     if progress.outage:
         return f"{_OUTAGE_PREFIX}{progress.outage}"
-    current = progress.serving or progress.pushed
-    return f"version {current.version} answers" if current else "nothing answers"
+    current_version = progress.serving or progress.pushed
+    return f"version {current_version.version} answers" if current_version else "nothing answers"
 
 
 def _serialize_progress(progress: RolloutProgress) -> dict[str, Any]:
@@ -231,7 +235,7 @@ def progress_from_status(status: Status) -> RolloutProgress:
     """Restores the rollout progress from a deployment's status."""
     if not status.detail:
         return RolloutProgress()
-    ready, serving = status.condition("Ready"), status.condition("Serving")
+    ready_condition, serving_condition = status.condition("Ready"), status.condition("Serving")
     detail = status.detail
     verdict = detail.get("verdict")
     return RolloutProgress(
@@ -242,16 +246,16 @@ def progress_from_status(status: Status) -> RolloutProgress:
         previous=_parse_candidate(detail.get("previous")),
         verdict=ValidationVerdict(**verdict, transient="transient" in detail) if verdict else None,
         since=int(detail.get("since", 0)),
-        message=ready.message if ready else "",
-        operator_message=ready.operator_message if ready else "",
-        hint=ready.hint if ready else "",
+        message=ready_condition.message if ready_condition else "",
+        operator_message=ready_condition.operator_message if ready_condition else "",
+        hint=ready_condition.hint if ready_condition else "",
         apart=detail.get("apart", ""),
         stage=int(detail.get("stage", -1)),
         began=int(detail.get("began", 0)),
         paused="paused" in detail,
         counts=detail.get("counts", {}),
         retries=int(detail.get("retries", 0)),
-        outage=serving.message.partition(_OUTAGE_PREFIX)[2] if serving else "",
+        outage=serving_condition.message.partition(_OUTAGE_PREFIX)[2] if serving_condition else "",
     )
 
 

@@ -45,10 +45,10 @@ class Difference:
 
 def diff_resources(old: Resource | None, new: Resource | None) -> tuple[Difference, ...]:
     """Returns the fields that differ. Pass None for a resource that does not exist."""
-    before, after = _flatten_resource(old), _flatten_resource(new)
-    names = dict.fromkeys([*after, *before])
-    pairs = (Difference(name, before.get(name), after.get(name)) for name in names)
-    return tuple(each for each in pairs if each.old != each.new)
+    old_fields, new_fields = _flatten_resource(old), _flatten_resource(new)
+    names = dict.fromkeys([*new_fields, *old_fields])
+    differences = (Difference(name, old_fields.get(name), new_fields.get(name)) for name in names)
+    return tuple(difference for difference in differences if difference.old != difference.new)
 
 
 def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]:
@@ -56,31 +56,40 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
 
     A view, for example, contains its entity and its source.
     """
-    before, after = _nested_definitions(old), _nested_definitions(new)
-    return tuple(a for a, data in after.items() if a in before and before[a] != data)
+    old_definitions, new_definitions = _nested_definitions(old), _nested_definitions(new)
+    return tuple(
+        address
+        for address, data in new_definitions.items()
+        if address in old_definitions and old_definitions[address] != data
+    )
 
 
 def changed_fields(
     changes: Iterable[ResourceChange], before: Iterable[Resource], after: Iterable[Resource]
 ) -> list[ResourceDiff]:
     """Annotates each planned change with the fields and nested definitions that differ."""
-    old, new = ({resource.address: resource for resource in side} for side in (before, after))
-    new = {address: with_default_slo(each, old.get(address)) for address, each in new.items()}
-    changed: list[ResourceDiff] = []
+    old_by_address, new_by_address = (
+        {resource.address: resource for resource in resources} for resources in (before, after)
+    )
+    new_by_address = {
+        address: with_default_slo(each, old_by_address.get(address))
+        for address, each in new_by_address.items()
+    }
+    diffs: list[ResourceDiff] = []
     for change in changes:
         if change["action"] != UNCHANGED:
             address = f"{change['kind']}/{change['name']}"
-            sides = old.get(address), new.get(address)
-            changed.append(
+            resource_pair = old_by_address.get(address), new_by_address.get(address)
+            diffs.append(
                 {
                     "action": change["action"],
                     "kind": change["kind"],
                     "name": change["name"],
-                    "fields": [each.data() for each in diff_resources(*sides)],
-                    "parts": list(changed_parts(*sides)),
+                    "fields": [each.data() for each in diff_resources(*resource_pair)],
+                    "parts": list(changed_parts(*resource_pair)),
                 }
             )
-    return changed
+    return diffs
 
 
 def _flatten_resource(resource: Resource | None) -> dict[str, Any]:
@@ -143,8 +152,8 @@ def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
     """Formats field differences for the terminal, splitting long values over three lines."""
     return [
         line
-        for each in fields
-        for line in _format_difference(each["field"], each["old"], each["new"])
+        for difference in fields
+        for line in _format_difference(difference["field"], difference["old"], difference["new"])
     ]
 
 

@@ -14,9 +14,9 @@ from tondo.app.catalog.results import (
 from tondo.app.times import format_time as iso_time
 
 
-def to_resource_document(stored: StoredResource) -> ResourceDocument:
+def to_resource_document(stored_resource: StoredResource) -> ResourceDocument:
     """Converts a stored resource to the document printed by ``tondo get -o json``."""
-    resource = stored.resource
+    resource = stored_resource.resource
     return {
         "apiVersion": API_VERSION,
         "kind": resource.kind,
@@ -28,13 +28,13 @@ def to_resource_document(stored: StoredResource) -> ResourceDocument:
             "labels": dict(resource.labels),
             "origin": resource.origin,
             "fingerprint": resource.fingerprint,
-            "generation": stored.generation,
-            "resourceVersion": stored.version,
-            "createdAt": iso_time(stored.created_at),
-            "updatedAt": iso_time(stored.updated_at),
+            "generation": stored_resource.generation,
+            "resourceVersion": stored_resource.version,
+            "createdAt": iso_time(stored_resource.created_at),
+            "updatedAt": iso_time(stored_resource.updated_at),
         },
         "spec": dict(resource.spec.get("definition") or resource.spec),
-        "status": _status_document(stored.status),
+        "status": _status_document(stored_resource.status),
     }
 
 

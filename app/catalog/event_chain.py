@@ -108,8 +108,8 @@ def verify(db: Connection) -> ChainVerification:
     for address in sorted(expected_digests.keys() | actual_digests.keys()):
         if expected_digests.get(address) != actual_digests.get(address):
             raise DamagedData(f"{address} does not match the audit log", _RESTORE_HINT)
-    seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
-    return ChainVerification(count, seal[0] or 0)
+    seal_row = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
+    return ChainVerification(count, seal_row[0] or 0)
 
 
 _RESTORE_HINT = "Compare the catalog with a backup."
@@ -124,8 +124,10 @@ def _recorded_digests(db: Connection) -> dict[str, str]:
     """Replays the events and returns each resource's expected digest, keyed by address."""
     digests: dict[str, str] = {}
     query = "SELECT kind || '/' || name, action, data FROM events"
-    changes = f"{query} WHERE action IN ('create', 'update', 'delete', '{SEAL}') ORDER BY position"
-    for address, action, blob in db.execute(changes):
+    changes_query = (
+        f"{query} WHERE action IN ('create', 'update', 'delete', '{SEAL}') ORDER BY position"
+    )
+    for address, action, blob in db.execute(changes_query):
         data = orjson.loads(blob)
         if action == SEAL:
             digests = data["resources"]
@@ -147,10 +149,14 @@ def _is_chained(db: Connection) -> bool:
 
 
 def _parse_entry(row: tuple[Any, ...]) -> AuditEntry:
-    position, at, kind, name, action, actor, generation, data, previous, entry_hash = row
+    position, timestamp, kind, name, action, actor, generation, data, previous_hash, entry_hash = (
+        row
+    )
     try:
         content = orjson.loads(data)
     except orjson.JSONDecodeError:
         content = None  # fails the hash check
     payload = {"generation": generation, "data": content}
-    return AuditEntry(position, at, actor, action, f"{kind}/{name}", payload, previous, entry_hash)
+    return AuditEntry(
+        position, timestamp, actor, action, f"{kind}/{name}", payload, previous_hash, entry_hash
+    )

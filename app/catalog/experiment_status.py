@@ -47,21 +47,21 @@ def mark_stopped(state: ExperimentState, reason: str, now: int) -> ExperimentSta
     return replace(state, phase=STOPPED, ended=end_time, message=reason, hint="")
 
 
-def has_stopped(stored: StoredResource) -> bool:
-    """Returns whether ``stored`` is a stopped experiment."""
-    return stored.resource.kind == "Experiment" and stored.status.phase == STOPPED
+def has_stopped(stored_resource: StoredResource) -> bool:
+    """Returns whether ``stored_resource`` is a stopped experiment."""
+    return stored_resource.resource.kind == "Experiment" and stored_resource.status.phase == STOPPED
 
 
-def current_experiment_state(stored: StoredResource) -> ExperimentState:
+def current_experiment_state(experiment: StoredResource) -> ExperimentState:
     """Returns an experiment's state, which resets if its assignment settings have changed."""
     spec, state = (
-        ExperimentSpec.model_validate(stored.resource.spec),
-        stored_experiment_state(stored.status),
+        ExperimentSpec.model_validate(experiment.resource.spec),
+        stored_experiment_state(experiment.status),
     )
     fingerprint = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNMENT_FIELDS))
     if state.assigned and state.assigned != fingerprint:
         state = ExperimentState()
-    return replace(state, generation=stored.generation, assigned=fingerprint)
+    return replace(state, generation=experiment.generation, assigned=fingerprint)
 
 
 _ASSIGNMENT_FIELDS = {"model", "arms", "by", "layer", "shadow", "start"}
@@ -73,8 +73,10 @@ def stored_experiment_state(status: Status) -> ExperimentState:
     if not status.phase:
         return ExperimentState()
     running_condition, detail = status.condition(RUNNING), dict(status.detail)
-    versions = tuple(Candidate(**each) for each in detail.pop("versions"))
-    split_history = tuple((since, tuple(shares)) for since, shares in detail.pop("adapted", ()))
+    versions = tuple(Candidate(**version) for version in detail.pop("versions"))
+    split_history = tuple(
+        (start_time, tuple(fractions)) for start_time, fractions in detail.pop("adapted", ())
+    )
     return ExperimentState(
         status.phase,
         status.observed_generation,
@@ -101,8 +103,8 @@ def to_experiment_status(state: ExperimentState, previous_status: Status, now: i
     return Status(state.generation, phase, (running_condition.since(previous_status, now),), detail)
 
 
-def is_experiment_on(other: Resource, resource: Resource) -> bool:
-    """Whether ``other`` is an experiment on the model served by the given deployment."""
-    if (other.kind, resource.kind) != ("Experiment", "Deployment"):
+def is_experiment_on(candidate: Resource, resource: Resource) -> bool:
+    """Whether ``candidate`` is an experiment on the model served by the given deployment."""
+    if (candidate.kind, resource.kind) != ("Experiment", "Deployment"):
         return False
-    return bool(DeploymentSpec.model_validate(resource.spec).served_as == other.spec["model"])
+    return bool(DeploymentSpec.model_validate(resource.spec).served_as == candidate.spec["model"])

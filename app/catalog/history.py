@@ -25,8 +25,8 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
 
     Update events list their changes under ``fields``, unless the old resource was not retained.
     """
-    stored, history = catalog.find(kind, name), []
-    after = None if stored is None else stored.resource
+    stored_resource, history = catalog.find(kind, name), []
+    resource_after = None if stored_resource is None else stored_resource.resource
     for event in reversed(catalog.events(kind, name)):
         common_fields: ResourceEvent = {
             "at": format_time(event.at),
@@ -37,10 +37,12 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
         data = cast(
             ResourceEvent, {**common_fields, **event.data}
         )  # each action stores its own keys
-        if event.action == UPDATE and event.was is not None and after is not None:
-            data["fields"] = [each.data() for each in diff_resources(event.was, after)]
+        if event.action == UPDATE and event.was is not None and resource_after is not None:
+            data["fields"] = [
+                difference.data() for difference in diff_resources(event.was, resource_after)
+            ]
         if event.action in CHANGE_ACTIONS:
-            after = event.was
+            resource_after = event.was
         history.append(data)
     return history[::-1]
 
@@ -53,34 +55,42 @@ def earlier_generation(
     Defaults to the previous generation, or to the last generation of a deleted resource. Raises
     NotFound if the generation does not exist or was not retained.
     """
-    current, events = catalog.find(kind, name), catalog.events(kind, name)
-    if current is None and not events:
+    stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
+    if stored_resource is None and not events:
         catalog.get(kind, name)
-    generations = _generations(events, current)
-    number = (max(generations) - (current is not None)) if generation is None else generation
+    generations = _generations(events, stored_resource)
+    number = (
+        (max(generations) - (stored_resource is not None)) if generation is None else generation
+    )
     if number not in generations:
         label = "earlier generation" if generation is None else f"generation {number}"
         raise NotFound(
             f"{kind}/{name} has no {label}", f"Valid generations are 1 to {max(generations)}."
         )
-    previous = generations[number]
-    if previous is None:
-        available = ", ".join(str(n) for n, resource in generations.items() if resource is not None)
+    earlier_resource = generations[number]
+    if earlier_resource is None:
+        available_generations = ", ".join(
+            str(n) for n, resource in generations.items() if resource is not None
+        )
         raise NotFound(
             f"generation {number} of {kind}/{name} was not retained: older Tondo releases "
             "stored history only for feature definitions",
-            f"Available generations: {available or 'none'}.",
+            f"Available generations: {available_generations or 'none'}.",
         )
-    if current is None:
-        return number, previous
-    restored = replace(current.resource, spec=previous.spec)
+    if stored_resource is None:
+        return number, earlier_resource
+    restored_resource = replace(stored_resource.resource, spec=earlier_resource.spec)
     if kind in DEFINITIONS:  # a definition's spec includes its owner and description
-        restored = replace(restored, owner=previous.owner, description=previous.description)
-    return number, restored
+        restored_resource = replace(
+            restored_resource,
+            owner=earlier_resource.owner,
+            description=earlier_resource.description,
+        )
+    return number, restored_resource
 
 
 def _generations(
-    events: Sequence[Event], current: StoredResource | None
+    events: Sequence[Event], stored_resource: StoredResource | None
 ) -> dict[int, Resource | None]:
     """Maps each generation number to the resource as it was in that generation.
 
@@ -88,12 +98,16 @@ def _generations(
     generation was not retained.
     """
     generations: dict[int, Resource | None] = {}
-    latest = 0
+    latest_generation = 0
     for event in events:
         if event.action == CREATE:
-            generations, latest = {}, 1
+            generations, latest_generation = {}, 1
         elif event.action == DELETE:
             generations[event.generation] = event.was
-        elif event.action == UPDATE and event.generation > latest:
-            generations[latest], latest = event.was, event.generation
-    return generations if current is None else {**generations, current.generation: current.resource}
+        elif event.action == UPDATE and event.generation > latest_generation:
+            generations[latest_generation], latest_generation = event.was, event.generation
+    return (
+        generations
+        if stored_resource is None
+        else {**generations, stored_resource.generation: stored_resource.resource}
+    )

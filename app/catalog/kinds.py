@@ -28,8 +28,13 @@ def parse_kind(text: str) -> str:
     """Returns the canonical kind name, ignoring case, plural endings and separators."""
     name = text.translate({ord(char): None for char in "-_ "}).lower()
     for kind in KINDS:
-        lower = kind.lower()
-        if name in (lower, f"{lower}s", f"{lower.removesuffix('y')}ies", f"{lower}es"):
+        lowercase_kind = kind.lower()
+        if name in (
+            lowercase_kind,
+            f"{lowercase_kind}s",
+            f"{lowercase_kind.removesuffix('y')}ies",
+            f"{lowercase_kind}es",
+        ):
             return kind
     raise unknown_kind(text)
 

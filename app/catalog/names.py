@@ -76,9 +76,9 @@ class Names:
         self,
         resources: Iterable[Resource],
         caller: Identity | None = None,
-        former: Iterable[Resource] = (),
+        former_resources: Iterable[Resource] = (),
     ) -> None:
-        self._resources, self._former = tuple(resources), former
+        self._resources, self._former = tuple(resources), former_resources
         self.visibility = Visibility(caller, self._resources)
         self._stored: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
         for resource in filter(self.visibility.includes, self._resources):
@@ -93,16 +93,18 @@ class Names:
 
     def own(self, project: str, namespace: str, name: str) -> str:
         """Returns the stored name for a project's ``name``, allocating it if it is new."""
-        stored = self.find_stored_name(project, namespace, name)
-        return stored or self._allocator.allocate(project, namespace, name)
+        stored_name = self.find_stored_name(project, namespace, name)
+        return stored_name or self._allocator.allocate(project, namespace, name)
 
     def chain_name(self, project: str, name: str) -> str:
         """Returns a chain's stored model name, which is also used for its prediction log."""
-        stored = self.find_stored_name(project, MODEL, name)
+        stored_name = self.find_stored_name(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
-        if stored is not None and any((MODEL, stored) in defined_names(each) for each in chains):
-            return stored
-        return self._allocator.allocate(project, MODEL, stored or name, "Chain")
+        if stored_name is not None and any(
+            (MODEL, stored_name) in defined_names(each) for each in chains
+        ):
+            return stored_name
+        return self._allocator.allocate(project, MODEL, stored_name or name, "Chain")
 
     def find_stored_name(self, project: str, namespace: str, name: str) -> str | None:
         """Returns the stored name for a project's ``name``, or None if it does not exist."""
@@ -146,8 +148,8 @@ class Names:
             view, _, fingerprint = ref.partition("@")
             return f"{self.meant(target_namespace, view, project)}@{fingerprint}"
         owner, slash, name = ref.partition("/")
-        by_project = self._stored.get((target_namespace, name if slash else ref), {})
-        if slash and owner not in by_project:
+        names_by_project = self._stored.get((target_namespace, name if slash else ref), {})
+        if slash and owner not in names_by_project:
             if not self.visibility.has_role(Role.VIEWER, owner):
                 hint = "Check the name and make sure that you have access to the project."
                 raise NotFound(f'"{ref}" not found', hint)
@@ -159,17 +161,17 @@ class Names:
             raise NotFound(
                 f"{name!r} not found in project {owner!r}", did_you_mean(name, names, "names")
             )
-        if slash or project in by_project:
-            return by_project[owner if slash else project]
-        if len(by_project) > 1:
+        if slash or project in names_by_project:
+            return names_by_project[owner if slash else project]
+        if len(names_by_project) > 1:
             options = " and ".join(
-                f"{candidate_project}/{ref}" for candidate_project in sorted(by_project)
+                f"{candidate_project}/{ref}" for candidate_project in sorted(names_by_project)
             )
             raise BadInput(
                 f"name {ref!r} is ambiguous: it matches {options}",
                 "Use the project-qualified name.",
             )
-        return next(iter(by_project.values()), ref)
+        return next(iter(names_by_project.values()), ref)
 
 
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
@@ -183,9 +185,9 @@ def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
 
 def with_own_names(
     resources: Sequence[Resource],
-    current: Iterable[Resource],
+    current_resources: Iterable[Resource],
     caller: Identity | None = None,
-    former: Iterable[Resource] = (),
+    former_resources: Iterable[Resource] = (),
 ) -> list[Resource]:
     """Rewrites the resources' project-scoped names to globally unique stored names.
 
@@ -193,10 +195,10 @@ def with_own_names(
     reference, and NotFound for an unknown ``project/name`` or a resource that the caller cannot
     access.
     """
-    stored = list(current)
+    stored_resources = list(current_resources)
     project_by_origin = {
         resource.origin: resource.name
-        for resource in stored
+        for resource in stored_resources
         if resource.kind == "Project" and resource.origin
     }
     renamed_projects = {
@@ -205,35 +207,37 @@ def with_own_names(
         if resource.kind == "Project"
         and project_by_origin.get(resource.origin, resource.name) != resource.name
     }
-    existing = (
+    existing_resources = (
         replace(resource, project=renamed_projects.get(resource.project, resource.project))
-        for resource in stored
+        for resource in stored_resources
     )
-    names = Names(existing, caller, former)
+    names = Names(existing_resources, caller, former_resources)
     applied_names = {
         (resource.project, *name) for resource in resources for name in defined_names(resource)
     }
     allowed_refs: set[tuple[str, str]] = set()
     if not names.visibility.is_complete:
         allowed_refs = {
-            (resource.project, name) for resource in stored for name in _referenced_names(resource)
+            (resource.project, name)
+            for resource in stored_resources
+            for name in _referenced_names(resource)
         }
         allowed_refs |= {
             (resource.project, role) for resource in resources for role in _view_roles(resource)
         }
     tables: dict[tuple[str, str], str] = {}
-    renamed = {}
+    renamed_by_index = {}
     # Sources come first, because experiments reference source tables.
     for index, resource in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
-        renamed[index] = _ResourceRenamer(
+        renamed_by_index[index] = _ResourceRenamer(
             resource, names, applied_names, allowed_refs, tables
         ).rename()
         if resource.kind == "Source":
             declared_table, stored_table = (
-                source.spec["definition"]["table"] for source in (resource, renamed[index])
+                source.spec["definition"]["table"] for source in (resource, renamed_by_index[index])
             )
             tables[resource.project, declared_table] = stored_table
-    return [renamed[index] for index in range(len(resources))]
+    return [renamed_by_index[index] for index in range(len(resources))]
 
 
 def _referenced_names(resource: Resource) -> Iterator[str]:
@@ -286,8 +290,12 @@ class _ResourceRenamer:
         definition = resource.definition
         if definition is None:
             return replace(resource, name=name, spec=self._rename_spec(name))
-        renamed = self._rename_nested(definition)
-        spec = resource.spec if renamed == definition else {"definition": to_data(renamed)}
+        renamed_definition = self._rename_nested(definition)
+        spec = (
+            resource.spec
+            if renamed_definition == definition
+            else {"definition": to_data(renamed_definition)}
+        )
         return replace(resource, name=name, spec=spec)
 
     def _stored_name(self, namespace: str, name: str) -> str:
@@ -295,8 +303,8 @@ class _ResourceRenamer:
 
     def _shared_name(self, namespace: str, name: str) -> str:
         """Resolves a table, stream or layer name, which may belong to another visible project."""
-        if stored := self.names.find_stored_name(self.project, namespace, name):
-            return stored
+        if stored_name := self.names.find_stored_name(self.project, namespace, name):
+            return stored_name
         return (
             name if self.names.is_visible(namespace, name) else self._stored_name(namespace, name)
         )
@@ -309,11 +317,11 @@ class _ResourceRenamer:
         """
         if (self.project, namespace, ref) in self.together:
             return self._stored_name(namespace, ref)
-        stored = self.names.meant(namespace, ref, self.project)
-        if self.names.visibility.is_complete or self.names.is_visible(namespace, stored):
-            return stored
+        stored_name = self.names.meant(namespace, ref, self.project)
+        if self.names.visibility.is_complete or self.names.is_visible(namespace, stored_name):
+            return stored_name
         if (self.project, ref) in self.accepted:
-            return stored
+            return stored_name
         if extract_prefix(ref) == project_prefix(self.project):
             return self._stored_name(namespace, ref)
         raise self._not_found_error(namespace, ref)
@@ -344,29 +352,31 @@ class _ResourceRenamer:
             spec |= self._rename_experiment(spec, stored_name)
         if spec.get("upstream"):
             references = map(_split_version, spec["upstream"])
-            spec["upstream"] = [self._resolve("ModelFamily", f) + rest for f, rest in references]
+            spec["upstream"] = [
+                self._resolve("ModelFamily", f) + suffix for f, suffix in references
+            ]
         return spec
 
     def _public_name(self, model: str, family: str) -> str:
         """Returns a deployment's ``model`` field, or "" if it can default to the family name."""
-        stored = self._stored_name(MODEL, model or family)
-        return stored if model or stored != family else ""
+        stored_name = self._stored_name(MODEL, model or family)
+        return stored_name if model or stored_name != family else ""
 
     def _rename_experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
         """Returns an experiment's ``layer`` and ``metrics`` fields with names resolved."""
         fields: dict[str, Any] = {}
         layer = spec.get("layer") or stored_name
-        if (stored := self._shared_name(LAYER, layer)) != layer:
-            fields["layer"] = stored
+        if (stored_layer := self._shared_name(LAYER, layer)) != layer:
+            fields["layer"] = stored_layer
         if "metrics" in spec:
             fields["metrics"] = [self._rename_metric(metric) for metric in spec["metrics"]]
         return fields
 
     def _rename_metric(self, metric: Mapping[str, Any]) -> Mapping[str, Any]:
         table = metric.get("table", "")
-        stored = self.tables.get((self.project, table))
-        stored = stored or self.names.find_stored_name(self.project, TABLE, table)
-        return {**metric, "table": stored} if stored else metric
+        stored_table = self.tables.get((self.project, table))
+        stored_table = stored_table or self.names.find_stored_name(self.project, TABLE, table)
+        return {**metric, "table": stored_table} if stored_table else metric
 
     def _rename_nested(self, definition: Any) -> Any:
         """Returns a definition with stored names, including in nested definitions."""
@@ -388,8 +398,16 @@ class _ResourceRenamer:
         if isinstance(definition, ViewRole):
             return replace(definition, view=self._rename_nested(definition.view))
         if isinstance(definition, RequestView):
-            reads = (read for expr in definition.features.values() for read in read_features(expr))
-            names = {read: self._resolve_feature(read) for read in reads if ":" in read}
+            feature_refs = (
+                feature_ref
+                for expr in definition.features.values()
+                for feature_ref in read_features(expr)
+            )
+            names = {
+                feature_ref: self._resolve_feature(feature_ref)
+                for feature_ref in feature_refs
+                if ":" in feature_ref
+            }
             features = {
                 name: rename_refs(expr, names) for name, expr in definition.features.items()
             }
@@ -407,19 +425,21 @@ class _ResourceRenamer:
 
     def _definition_name(self, namespace: str, name: str) -> str:
         """Returns the stored name of a top-level or nested definition."""
-        stored = self._stored_name(namespace, name)
+        stored_name = self._stored_name(namespace, name)
         if self.names.find_stored_name(self.project, namespace, name):
-            return stored
-        is_limited = not self.names.visibility.is_complete
-        if is_limited and (self.project, namespace, name) not in self.together:
+            return stored_name
+        has_limited_visibility = not self.names.visibility.is_complete
+        if has_limited_visibility and (self.project, namespace, name) not in self.together:
             # A nested definition with no resource could collide with names applied later.
             raise self._not_found_error(namespace, name)
-        if (extract_prefix(name) and stored != name) or (is_limited and "/" in name):
+        if (extract_prefix(name) and stored_name != name) or (
+            has_limited_visibility and "/" in name
+        ):
             raise DefinitionError(
                 f'the name "{name}" is not available in project {self.project}',
                 f'Remove the prefix: "{short_name(name)}".',
             )
-        return stored
+        return stored_name
 
     def _rename_source(self, source: Source) -> Source:
         """Renames a source. On a name collision, also allocates a separate table and stream."""
@@ -436,5 +456,5 @@ class _ResourceRenamer:
     def _resolve_feature(self, ref: str) -> str:
         """Resolves the view in ``view:feature`` or ``view@fingerprint:feature``."""
         view, colon, feature = ref.partition(":")
-        name, at, fingerprint = view.partition("@")
-        return f"{self._resolve(VIEW, name)}{at}{fingerprint}{colon}{feature}"
+        name, at_sign, fingerprint = view.partition("@")
+        return f"{self._resolve(VIEW, name)}{at_sign}{fingerprint}{colon}{feature}"

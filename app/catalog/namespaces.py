@@ -89,8 +89,8 @@ def candidate_names(project: str, name: str) -> Iterator[str]:
 
 
 def _add_prefix(prefix: str, name: str) -> str:
-    head, _, last = name.rpartition(".") if name.startswith("lake.") else ("", "", name)
-    return ".".join(filter(None, (head, prefix, last)))
+    qualifier, _, base_name = name.rpartition(".") if name.startswith("lake.") else ("", "", name)
+    return ".".join(filter(None, (qualifier, prefix, base_name)))
 
 
 class NameAllocator:
@@ -102,7 +102,10 @@ class NameAllocator:
     """
 
     def __init__(
-        self, resources: Iterable[Resource], former: Iterable[Resource], visibility: Visibility
+        self,
+        resources: Iterable[Resource],
+        former_resources: Iterable[Resource],
+        visibility: Visibility,
     ) -> None:
         self._visibility = visibility
         self._holders = defaultdict[_Claim, set[str]](set)
@@ -112,7 +115,9 @@ class NameAllocator:
             self._prefixes[project_prefix(project)].add(project)
             for claim in _claims_of(resource):
                 self._holders[claim].add(project)
-        self._last_holder = {claim: each.project for each in former for claim in _claims_of(each)}
+        self._last_holder = {
+            claim: each.project for each in former_resources for claim in _claims_of(each)
+        }
 
     def allocate(self, project: str, namespace: str, name: str, kind: str = "") -> str:
         """Returns ``name`` if it is available, otherwise a project-prefixed variant."""
@@ -123,14 +128,14 @@ class NameAllocator:
 
     def _is_free(self, project: str, namespace: str, name: str, kind: str) -> bool:
         prefix = extract_prefix(name)
-        is_foreign = prefix not in ("", project_prefix(project))
-        protected = set(self._prefixes.get(prefix, ())) if is_foreign else set[str]()
+        has_foreign_prefix = prefix not in ("", project_prefix(project))
+        owning_projects = set(self._prefixes.get(prefix, ())) if has_foreign_prefix else set[str]()
         for claim in _claims(namespace, name, kind):
             if self._holders.get(claim, set()) - {project}:
                 return False
-            protected.add(self._last_holder.get(claim, project))
-        others = protected - {project}
-        return all(self._visibility.has_role(Role.DEVELOPER, other) for other in others)
+            owning_projects.add(self._last_holder.get(claim, project))
+        other_projects = owning_projects - {project}
+        return all(self._visibility.has_role(Role.DEVELOPER, other) for other in other_projects)
 
 
 def _claims_of(resource: Resource) -> Iterator[_Claim]:

@@ -61,14 +61,16 @@ class OwnershipHistory:
     """
 
     def __init__(self, catalog: Catalog, since: int = 0) -> None:
-        current = {stored.resource.address: stored.resource for stored in catalog.list()}
-        changes = defaultdict[str, list[Event]](list)
+        current_resources = {stored.resource.address: stored.resource for stored in catalog.list()}
+        events_by_address = defaultdict[str, list[Event]](list)
         for event in catalog.events(since=since):
             if event.action in _CHANGE_ACTIONS:
-                changes[f"{event.kind}/{event.name}"].append(event)
+                events_by_address[f"{event.kind}/{event.name}"].append(event)
         self._periods = defaultdict[str, list[_Period]](list)
-        for address in current.keys() | changes.keys():
-            for resource, period in _ownership_periods(current.get(address), changes[address]):
+        for address in current_resources.keys() | events_by_address.keys():
+            for resource, period in _ownership_periods(
+                current_resources.get(address), events_by_address[address]
+            ):
                 for subject in (address, *served_subjects(resource)):
                     self._periods[subject].append(period)
 

@@ -16,11 +16,11 @@ def production_version(catalog: Catalog, gallery: Gallery, family: str) -> Model
     actually serving. Raises NotFound if the family has no champion.
     """
     champion = gallery.get(family, CHAMPION)
-    for stored in catalog.list("Deployment"):
-        spec = DeploymentSpec.model_validate(stored.resource.spec)
+    for deployment in catalog.list("Deployment"):
+        spec = DeploymentSpec.model_validate(deployment.resource.spec)
         if (spec.family, spec.reference) != (family, CHAMPION):
             continue
-        progress = progress_from_status(stored.status)
+        progress = progress_from_status(deployment.status)
         if progress.serving and progress.target and progress.target.version == champion.version:
             return gallery.get(family, progress.serving.version)
     return champion
@@ -35,4 +35,4 @@ def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion)
 def was_champion(gallery: Gallery, version: ModelVersion) -> bool:
     """Returns whether a version has ever been the champion."""
     alias_changes = gallery.history(version.family)
-    return any((m.alias, m.to) == (CHAMPION, version.version) for m in alias_changes)
+    return any((change.alias, change.to) == (CHAMPION, version.version) for change in alias_changes)

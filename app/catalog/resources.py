@@ -125,14 +125,19 @@ class Condition:
         object.__setattr__(self, "message", without_row_values(self.message))
         object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
 
-    def since(self, previous: Status, now: int) -> Condition:
+    def since(self, previous_status: Status, now: int) -> Condition:
         """Returns a copy of this condition with its last transition time set.
 
-        The time is ``now``, unless the status and reason are the same as in ``previous``.
+        The time is ``now``, unless the status and reason are the same as in ``previous_status``.
         """
-        old = previous.condition(self.type)
-        is_unchanged = old is not None and (old.status, old.reason) == (self.status, self.reason)
-        return replace(self, at=old.at if is_unchanged and old is not None else now)
+        old_condition = previous_status.condition(self.type)
+        is_unchanged = old_condition is not None and (
+            old_condition.status,
+            old_condition.reason,
+        ) == (self.status, self.reason)
+        return replace(
+            self, at=old_condition.at if is_unchanged and old_condition is not None else now
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,9 +155,9 @@ class Status:
 
     def with_conditions(self, now: int, *conditions: Condition) -> tuple[Condition, ...]:
         """Returns the current conditions merged with ``conditions``, which are stamped ``now``."""
-        existing = {condition.type: condition for condition in self.conditions}
-        new = {condition.type: replace(condition, at=now) for condition in conditions}
-        return tuple((existing | new).values())
+        existing_by_type = {condition.type: condition for condition in self.conditions}
+        new_by_type = {condition.type: replace(condition, at=now) for condition in conditions}
+        return tuple((existing_by_type | new_by_type).values())
 
 
 @dataclass(frozen=True, slots=True)

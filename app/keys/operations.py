@@ -52,23 +52,29 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
 
     A key created by a project owner is restricted to that project.
     """
-    only, role, projects = request.only, request.role, request.projects
-    length = None if request.length is None else read_duration(request.length)
+    allowed_patterns, role, projects = request.only, request.role, request.projects
+    lifetime = None if request.length is None else read_duration(request.length)
     name = owners.stored_name(who, request.name, projects)
     owners.check_role(who, role)
     if (project := project_of_key(name)) and set(projects) <= {project}:
         with platform.catalog() as catalog:
-            owners.check_patterns(catalog, project, only)
-        only, projects = (only, [project]) if role else (only or [*owners.DEFAULT_PATTERNS], [])
-    remarks = _unknown_project_warnings(platform, who, {*projects, project} - {""})
-    key = make_key(platform, name, only, length, role, projects)
+            owners.check_patterns(catalog, project, allowed_patterns)
+        allowed_patterns, projects = (
+            (allowed_patterns, [project])
+            if role
+            else (allowed_patterns or [*owners.DEFAULT_PATTERNS], [])
+        )
+    warnings = _unknown_project_warnings(platform, who, {*projects, project} - {""})
+    key = make_key(platform, name, allowed_patterns, lifetime, role, projects)
     result: CreatedApiKey = {"name": request.name, "key": key}
-    if remarks:
-        result["remarks"] = remarks
+    if warnings:
+        result["remarks"] = warnings
     return result
 
 
-def _unknown_project_warnings(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
+def _unknown_project_warnings(
+    platform: Platform, identity: Identity, projects: set[str]
+) -> list[str]:
     """Returns a warning for each project that does not exist.
 
     This is not an error, because scripts may create a key before creating its project.
@@ -76,7 +82,7 @@ def _unknown_project_warnings(platform: Platform, who: Identity, projects: set[s
     if not projects:
         return []
     with platform.catalog() as catalog:
-        names = [p.name for p in catalog.resources("Project") if who.may(Role.VIEWER, p.name)]
+        names = [p.name for p in catalog.resources("Project") if identity.may(Role.VIEWER, p.name)]
     return [
         f'Project "{name}" does not exist yet. {did_you_mean(name, names, "projects")}'
         for name in sorted(projects.difference(names))

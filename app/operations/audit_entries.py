@@ -33,7 +33,11 @@ _MAX_VALUE_LENGTH, _MAX_SUMMARY_LENGTH = 200, 500
 
 
 def subject_of(
-    platform: Platform, route: str, path: Mapping[str, str], body: BaseModel | None, kind: str = ""
+    platform: Platform,
+    route: str,
+    path_params: Mapping[str, str],
+    body: BaseModel | None,
+    kind: str = "",
 ) -> tuple[str, str]:
     """Returns the kind and name of the resource that a call changes.
 
@@ -46,21 +50,21 @@ def subject_of(
     """
     area, name = route.split("/")[1], getattr(body, "name", "") or getattr(body, "table", "")
     if kind:
-        return kind, next(iter(path.values()), name or (area if kind == PLATFORM else "all"))
+        return kind, next(iter(path_params.values()), name or (area if kind == PLATFORM else "all"))
     with suppress(TondoError):  # the call itself reports an invalid name
-        if "kind" in path:
-            return parse_kind(path["kind"]), path["name"]
+        if "kind" in path_params:
+            return parse_kind(path_params["kind"]), path_params["name"]
         if address := getattr(body, "resource", ""):
             kind, _, name = address.partition("/")
             return parse_kind(kind), platform.called(parse_kind(kind), name)
         if family := getattr(body, "family", ""):
             return "", platform.called("ModelFamily", family)
-    if "alias" in path:
-        return "", f"{path['family']}@{path['alias']}"
-    if model := path.get("reference") or path.get("family"):
+    if "alias" in path_params:
+        return "", f"{path_params['family']}@{path_params['alias']}"
+    if model := path_params.get("reference") or path_params.get("family"):
         return "", model
-    if argument := next((each for each in path if each in _KINDS), ""):
-        return _KINDS[argument], path[argument]
+    if argument := next((parameter for parameter in path_params if parameter in _KINDS), ""):
+        return _KINDS[argument], path_params[argument]
     if area == "keys":
         return "Key", name or "all"
     has_project = platform.project not in ("", STORED)
@@ -98,4 +102,4 @@ def _summarize_value(value: Any) -> str:
     if isinstance(value, dict) or (isinstance(value, list) and isinstance(value[0], dict)):
         return f"({len(value)})"
     values = value if isinstance(value, list) else [value]
-    return " ".join(str(each).rpartition("/")[2] for each in values)[:_MAX_VALUE_LENGTH]
+    return " ".join(str(item).rpartition("/")[2] for item in values)[:_MAX_VALUE_LENGTH]

@@ -61,9 +61,9 @@ def file_field(default: Any = ..., **options: Any) -> Any:
     return Field(default, json_schema_extra=_FILE_SCHEMA, **options)
 
 
-def file_fields(body: type[BaseModel]) -> Iterator[str]:
+def file_fields(body_model: type[BaseModel]) -> Iterator[str]:
     """Yields the names of a request model's file fields."""
-    fields = body.model_fields.items()
+    fields = body_model.model_fields.items()
     return (name for name, field in fields if field.json_schema_extra == _FILE_SCHEMA)
 
 
@@ -102,8 +102,10 @@ class Operation(Generic[P, R]):
     def __call__(self, *arguments: P.args, **kwargs: P.kwargs) -> R:
         if not self.changes:
             return self.function(*arguments, **kwargs)
-        bound = self.signature.bind(*arguments, **kwargs).arguments
-        return self._run_with_audit(bound["platform"], caller.get() or local_identity(), bound)
+        bound_arguments = self.signature.bind(*arguments, **kwargs).arguments
+        return self._run_with_audit(
+            bound_arguments["platform"], caller.get() or local_identity(), bound_arguments
+        )
 
     @property
     def name(self) -> str:
@@ -135,13 +137,13 @@ class Operation(Generic[P, R]):
     @property
     def fields(self) -> Collection[str]:
         """The field names of the request body."""
-        bodies = (p.annotation for p in self.parts.values() if is_body(p.annotation))
-        return {name for body in bodies for name in body.model_fields}
+        body_models = (p.annotation for p in self.parts.values() if is_body(p.annotation))
+        return {name for body in body_models for name in body.model_fields}
 
     def accepts_many_files(self, field: str) -> bool:
         """Checks whether a request field accepts multiple files."""
-        bodies = [p.annotation for p in self.parts.values() if is_body(p.annotation)]
-        return any(body.model_fields[field].annotation == list[str] for body in bodies)
+        body_models = [p.annotation for p in self.parts.values() if is_body(p.annotation)]
+        return any(body.model_fields[field].annotation == list[str] for body in body_models)
 
     @property
     def parts(self) -> Mapping[str, inspect.Parameter]:
@@ -160,11 +162,16 @@ class Operation(Generic[P, R]):
 
     def named(self, platform: Platform, who: Identity, **arguments: Any) -> dict[str, Any]:
         """Resolves resource names and validates request bodies. Raises BadInput."""
-        bodies = {name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)}
+        body_models = {
+            name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)
+        }
         with self.audit_errors(platform, who, arguments):
             names = resolve_path_names(scope_to_caller(platform, who), self._path_params(arguments))
-            models = {name: validate_body(kind, arguments[name]) for name, kind in bodies.items()}
-        return {**arguments, **names, **models}
+            validated_bodies = {
+                name: validate_body(body_model, arguments[name])
+                for name, body_model in body_models.items()
+            }
+        return {**arguments, **names, **validated_bodies}
 
     def run(self, platform: Platform, who: Identity, **arguments: Any) -> R:
         """Runs the operation locally with arguments that are already resolved."""
@@ -200,34 +207,36 @@ class Operation(Generic[P, R]):
 
     @contextmanager
     def audit_errors(
-        self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
+        self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> Iterator[None]:
         """Records failed changes and denied reads in the audit log."""
         try:
-            with self._hide_missing(who):
+            with self._hide_missing(identity):
                 yield
         except BaseException as error:
             if self.changes:
-                record_failure(platform, error, *self._audit_entry(platform, who, arguments))
+                record_failure(platform, error, *self._audit_entry(platform, identity, arguments))
             else:
                 self._record_refusal(platform, arguments, error)
             raise
 
-    def _run_with_audit(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> R:
+    def _run_with_audit(
+        self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
+    ) -> R:
         function: Callable[..., R] = self.function
         if not self.is_always_recorded:
-            with self.audit_errors(platform, who, arguments):
+            with self.audit_errors(platform, identity, arguments):
                 return function(**arguments)
-        entry = self._audit_entry(platform, who, arguments)
-        with audit_attempt(platform, *entry) as attempt, self._hide_missing(who):
+        audit_fields = self._audit_entry(platform, identity, arguments)
+        with audit_attempt(platform, *audit_fields) as attempt, self._hide_missing(identity):
             result = function(**arguments)
             attempt.outcome, attempt.reason = call_outcome(self.name, _find_body(arguments), result)
         return result
 
-    def _hide_missing(self, who: Identity) -> AbstractContextManager[None]:
+    def _hide_missing(self, identity: Identity) -> AbstractContextManager[None]:
         """Returns a context that converts NotFound to Hidden if the path names no resource."""
-        is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
-        return nullcontext() if is_checked else _treat_missing_as_hidden(who)
+        path_names_resource = any(f"{{{name}}}" in self.path for name in SUBJECTS)
+        return nullcontext() if path_names_resource else _treat_missing_as_hidden(identity)
 
     def _record_refusal(
         self, platform: Platform, arguments: Mapping[str, Any], error: BaseException
@@ -239,28 +248,30 @@ class Operation(Generic[P, R]):
             record_failure(platform, error, ACCESS, path, "refuse", details)
 
     def _audit_entry(
-        self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
+        self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> tuple[str, str, str, str]:
         """Returns a call's kind, name, action and details for the audit log."""
         body, path = _find_body(arguments), self._path_params(arguments)
-        kind, name = subject_of(scope_to_caller(platform, who), self.path, path, body, self.noted)
-        via = f"via {interface.get()}" if interface.get() else ""
-        details = ", ".join(filter(None, (summarize_request(body), via)))
+        kind, name = subject_of(
+            scope_to_caller(platform, identity), self.path, path, body, self.noted
+        )
+        interface_note = f"via {interface.get()}" if interface.get() else ""
+        details = ", ".join(filter(None, (summarize_request(body), interface_note)))
         return kind, name, self.name.replace("_", " "), details
 
     def _path_params(self, arguments: Mapping[str, Any]) -> dict[str, str]:
-        return {name: str(each) for name, each in arguments.items() if f"{{{name}}}" in self.path}
+        return {name: str(value) for name, value in arguments.items() if f"{{{name}}}" in self.path}
 
 
 AnyOperation = Operation[..., Any]
 
 
 def _find_body(arguments: Mapping[str, Any]) -> BaseModel | None:
-    return next((each for each in arguments.values() if isinstance(each, BaseModel)), None)
+    return next((value for value in arguments.values() if isinstance(value, BaseModel)), None)
 
 
 @contextmanager
-def _treat_missing_as_hidden(who: Identity) -> Iterator[None]:
+def _treat_missing_as_hidden(identity: Identity) -> Iterator[None]:
     """Converts NotFound to Hidden, unless the caller can access all projects.
 
     Missing and hidden resources are treated alike, so the audit log doesn't reveal which exist.
@@ -268,7 +279,7 @@ def _treat_missing_as_hidden(who: Identity) -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        if isinstance(error, Hidden) or who.may(Role.VIEWER, EVERYWHERE):
+        if isinstance(error, Hidden) or identity.may(Role.VIEWER, EVERYWHERE):
             raise
         raise Hidden(error.what, error.hint) from error
 
@@ -289,29 +300,32 @@ def validate_body(model: type[Body], body: Any) -> Body:
 
 
 def check_caller(
-    platform: Platform, who: Identity, role: Role, scope: Scope, path: Mapping[str, str]
+    platform: Platform, identity: Identity, role: Role, scope: Scope, path_params: Mapping[str, str]
 ) -> dict[str, str]:
     """Checks the caller's access to the resources in a path, and returns their stored names.
 
     Raises Forbidden if the caller lacks the role, and NotFound for missing or hidden resources.
     """
-    with _treat_missing_as_hidden(who):
-        names = {**path, **resolve_path_names(scope_to_caller(platform, who), path)}
+    with _treat_missing_as_hidden(identity):
+        names = {
+            **path_params,
+            **resolve_path_names(scope_to_caller(platform, identity), path_params),
+        }
     if "run" in names:
-        check_run_recorded(platform, who, names["run"])
+        check_run_recorded(platform, identity, names["run"])
     if SUBJECTS.keys() & names.keys():
-        with _treat_missing_as_hidden(who):
-            projects = require_visible(who, platform, names)
+        with _treat_missing_as_hidden(identity):
+            projects = require_visible(identity, platform, names)
         for project in projects:
-            if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
+            if role is Role.DEVELOPER and "kind" in names and not identity.may(role, project):
                 role = required_role_for_kind(
                     parse_kind(names["kind"])
                 )  # report the role actually required
-            require_role(who, role, project)
+            require_role(identity, role, project)
     elif scope is Scope.EVERYWHERE:
-        require_role(who, role, EVERYWHERE)
-    elif not who.has_role_in_any_project(role):
-        raise missing_role_error(who, role, "any project")
+        require_role(identity, role, EVERYWHERE)
+    elif not identity.has_role_in_any_project(role):
+        raise missing_role_error(identity, role, "any project")
     return names
 
 
@@ -333,7 +347,7 @@ def operations_in(module_name: str) -> list[AnyOperation]:
     """Returns the operations declared in a module, or in all of a package's modules."""
     module = import_module(module_name)
     if hasattr(module, "__path__"):
-        children = pkgutil.iter_modules(module.__path__, f"{module_name}.")
-        return [each for child in children for each in operations_in(child.name)]
-    operations = [each for each in vars(module).values() if isinstance(each, Operation)]
-    return [each for each in operations if each.function.__module__ == module_name]
+        submodules = pkgutil.iter_modules(module.__path__, f"{module_name}.")
+        return [member for submodule in submodules for member in operations_in(submodule.name)]
+    operations = [member for member in vars(module).values() if isinstance(member, Operation)]
+    return [member for member in operations if member.function.__module__ == module_name]

@@ -60,8 +60,8 @@ def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
     except TondoError as error:
         mark_recorded(error)  # the background operation failed, not this request
         raise
-    has_ended = result is not None
-    return {"ended": has_ended, "result": result, "progress": None if has_ended else progress}
+    is_finished = result is not None
+    return {"ended": is_finished, "result": result, "progress": None if is_finished else progress}
 
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)

@@ -38,21 +38,21 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
     )
     if identity.name.startswith(KEY_PREFIX):
         raise Forbidden(message, f"Ask an owner of {project} for a key with the {role.word} role.")
-    member = f"{identity.name}: {role.word}"
-    raise Forbidden(message, f'Ask an owner of {project} to add "{member}" to its members.')
+    member_entry = f"{identity.name}: {role.word}"
+    raise Forbidden(message, f'Ask an owner of {project} to add "{member_entry}" to its members.')
 
 
-def missing_role_error(identity: Identity, role: Role, where: str) -> Forbidden:
+def missing_role_error(identity: Identity, role: Role, scope: str) -> Forbidden:
     """Builds the Forbidden error for a caller who lacks ``role``.
 
-    ``where`` is the scope in which the role is required: "all projects" or ``ANY_PROJECT``.
+    ``scope`` is the scope in which the role is required: "all projects" or ``ANY_PROJECT``.
     """
     if role is Role.OPERATOR:
         return Forbidden(f"{identity.name} needs the operator role", "Ask an operator to do this.")
-    if where == ANY_PROJECT:
+    if scope == ANY_PROJECT:
         message = f"{identity.name} needs the {role.word} role in at least one project"
         return Forbidden(message, _access_hint(identity, role))
-    message = f"{identity.name} needs the {role.word} role in {where}"
+    message = f"{identity.name} needs the {role.word} role in {scope}"
     return Forbidden(message, "Ask an operator to do this.")
 
 
@@ -87,36 +87,36 @@ def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
         raise not_found_error(noun, name) from None
 
 
-def scope_to_caller(platform: Platform, who: Identity) -> Platform:
+def scope_to_caller(platform: Platform, identity: Identity) -> Platform:
     """Returns a view of the platform that resolves names in the caller's project.
 
     If the caller has a role in only one project, that project is the default.
     """
-    projects = [project for project in who.roles if project != EVERYWHERE]
-    project = who.project or (projects[0] if len(projects) == 1 else "")
-    return replace(platform, project=project, identity=who)
+    projects = [project for project in identity.roles if project != EVERYWHERE]
+    project = identity.project or (projects[0] if len(projects) == 1 else "")
+    return replace(platform, project=project, identity=identity)
 
 
 def require_visible(
-    identity: Identity, platform: Platform, path: Mapping[str, str]
+    identity: Identity, platform: Platform, path_params: Mapping[str, str]
 ) -> frozenset[str]:
     """Returns the projects that own the resources in a request path.
 
     Raises NotFound if a resource does not exist or is hidden from the caller.
     """
-    if quota_projects := quota_projects_in_path(platform, identity, path):
+    if quota_projects := quota_projects_in_path(platform, identity, path_params):
         return quota_projects
-    with mask_not_found(identity, *subject_of(path)):
-        projects = projects_in_path(platform, path)
+    with mask_not_found(identity, *subject_of(path_params)):
+        projects = projects_in_path(platform, path_params)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
             raise NotFound("the resource's project is not visible to the caller")
     return projects
 
 
-def visible_families(platform: Platform, who: Identity) -> Callable[[str], bool]:
+def visible_families(platform: Platform, identity: Identity) -> Callable[[str], bool]:
     """Returns a predicate that checks whether the caller can see a model family."""
     projects = projects_by_family(platform)
-    return lambda family: who.may(Role.VIEWER, projects.get(family, ""))
+    return lambda family: identity.may(Role.VIEWER, projects.get(family, ""))
 
 
 def strip_suggestions(text: str) -> str:
@@ -125,16 +125,16 @@ def strip_suggestions(text: str) -> str:
 
 
 def filter_visible(
-    rows: Iterable[Row], identity: Identity, project: Callable[[Row], str]
+    rows: Iterable[Row], identity: Identity, get_project: Callable[[Row], str]
 ) -> list[Row]:
     """Filters rows to the projects that the caller can access."""
-    return [row for row in rows if identity.may(Role.VIEWER, project(row))]
+    return [row for row in rows if identity.may(Role.VIEWER, get_project(row))]
 
 
-def check_alias_owner(platform: Platform, who: Identity, spec: DeploymentSpec) -> None:
+def check_alias_owner(platform: Platform, identity: Identity, spec: DeploymentSpec) -> None:
     """Requires the owner role in the model's project if the deployment tracks an alias.
 
     Raises Forbidden if the caller lacks that role.
     """
     if isinstance(spec.reference, str):
-        require_role(who, Role.OWNER, projects_by_family(platform).get(spec.family, ""))
+        require_role(identity, Role.OWNER, projects_by_family(platform).get(spec.family, ""))

@@ -16,27 +16,29 @@ from tondo.training.gallery import read_reference
 ProjectLookup = Callable[[Platform, Mapping[str, str]], str]
 
 
-def projects_in_path(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
+def projects_in_path(platform: Platform, path_params: Mapping[str, str]) -> frozenset[str]:
     """Returns the projects that own the resources in a request path.
 
     Raises NotFound if a resource does not exist.
     """
-    return frozenset(SUBJECTS[name](platform, path) for name in path if name in SUBJECTS)
+    return frozenset(
+        SUBJECTS[name](platform, path_params) for name in path_params if name in SUBJECTS
+    )
 
 
-def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
+def subject_of(path_params: Mapping[str, str]) -> tuple[str, str]:
     """Returns the kind and name of the resource in a path, for error messages."""
-    if "kind" in path:
-        return parse_kind(path["kind"]), path["name"]
-    arguments = [name for name in path if name in SUBJECTS]
+    if "kind" in path_params:
+        return parse_kind(path_params["kind"]), path_params["name"]
+    arguments = [name for name in path_params if name in SUBJECTS]
     nouns = (_NOUNS.get(name, name.capitalize()) for name in arguments)
-    return next(nouns, ""), '" or "'.join(dict.fromkeys(path[name] for name in arguments))
+    return next(nouns, ""), '" or "'.join(dict.fromkeys(path_params[name] for name in arguments))
 
 
 def projects_by_family(platform: Platform) -> Mapping[str, str]:
     """Maps each model family to its project."""
     with platform.catalog() as catalog:
-        return {each.name: each.project for each in catalog.resources("ModelFamily")}
+        return {family.name: family.project for family in catalog.resources("ModelFamily")}
 
 
 def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
@@ -48,10 +50,10 @@ def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
         if kind == MLFLOW:
             return name.partition("/")[0]
         with platform.catalog() as catalog:
-            stored = catalog.find(kind, name)
-        if stored is None:
+            stored_resource = catalog.find(kind, name)
+        if stored_resource is None:
             return family_project(platform, subject.partition("@")[0].partition(":")[0])
-        return _find_project(platform, stored.resource)
+        return _find_project(platform, stored_resource.resource)
 
     return find_project
 
@@ -59,14 +61,14 @@ def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
 def family_project(platform: Platform, family: str) -> str:
     """Returns a model family's project, or "" if the family was never applied."""
     with platform.catalog() as catalog:
-        stored = catalog.find("ModelFamily", family)
-    return "" if stored is None else stored.resource.project
+        stored_family = catalog.find("ModelFamily", family)
+    return "" if stored_family is None else stored_family.resource.project
 
 
-def resource_project(resource: Resource, families: Mapping[str, str]) -> str:
+def resource_project(resource: Resource, family_projects: Mapping[str, str]) -> str:
     """Returns a resource's project. A run defaults to its model family's project."""
     if resource.kind == "Run":
-        return resource.project or families.get(resource.spec["model"], "")
+        return resource.project or family_projects.get(resource.spec["model"], "")
     return resource.name if resource.kind == "Project" else resource.project
 
 
@@ -83,11 +85,11 @@ def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
 def _project_of_resource(platform: Platform, kind: str, name: str) -> str:
     """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
-        stored, events = catalog.find(kind, name), catalog.events(kind, name)
-        previous = events[-1].was if events else None
+        stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
+        previous_resource = events[-1].was if events else None
         resource = (
-            previous
-            if stored is None and previous is not None
+            previous_resource
+            if stored_resource is None and previous_resource is not None
             else catalog.get(kind, name).resource
         )
     return _find_project(platform, resource)
@@ -105,12 +107,14 @@ def _family_lookup(argument: str) -> ProjectLookup:
     return lambda platform, path: family_project(platform, read_reference(path[argument])[0])
 
 
-def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
+def resolve_path_names(platform: Platform, path_params: Mapping[str, str]) -> dict[str, str]:
     """Resolves the resource names in a request path to their globally unique stored names."""
-    kinds = _KINDS if "kind" not in path else {**_KINDS, "name": parse_kind(path["kind"])}
-    path_kinds = {name: kind for name, kind in kinds.items() if name in path}
+    kinds = (
+        _KINDS if "kind" not in path_params else {**_KINDS, "name": parse_kind(path_params["kind"])}
+    )
+    path_kinds = {name: kind for name, kind in kinds.items() if name in path_params}
     return {
-        name: platform.called(kind, path[name].replace(ESCAPED_SLASH, "/"))
+        name: platform.called(kind, path_params[name].replace(ESCAPED_SLASH, "/"))
         for name, kind in path_kinds.items()
     }
 

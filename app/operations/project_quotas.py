@@ -11,19 +11,25 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
 
 
-def projects_under_quota(who: Identity, resource: Resource) -> frozenset[str]:
+def projects_under_quota(identity: Identity, resource: Resource) -> frozenset[str]:
     """Returns the caller's projects covered by a quota; empty if ``resource`` is not a quota."""
-    if resource.kind != "Quota" or EVERYWHERE in who.roles:
+    if resource.kind != "Quota" or EVERYWHERE in identity.roles:
         return frozenset()
-    return frozenset(each for each in who.roles if fnmatchcase(each, resource.spec["given"]))
+    return frozenset(
+        project for project in identity.roles if fnmatchcase(project, resource.spec["given"])
+    )
 
 
 def quota_projects_in_path(
-    platform: Platform, who: Identity, path: Mapping[str, str]
+    platform: Platform, identity: Identity, path_params: Mapping[str, str]
 ) -> frozenset[str]:
     """Returns the caller's projects covered by the quota that a request path references."""
-    if "name" not in path or parse_kind(path["kind"]) != "Quota":
+    if "name" not in path_params or parse_kind(path_params["kind"]) != "Quota":
         return frozenset()
     with platform.catalog() as catalog:
-        stored = catalog.find("Quota", path["name"])
-    return frozenset() if stored is None else projects_under_quota(who, stored.resource)
+        stored_quota = catalog.find("Quota", path_params["name"])
+    return (
+        frozenset()
+        if stored_quota is None
+        else projects_under_quota(identity, stored_quota.resource)
+    )

@@ -94,17 +94,17 @@ class ChangePermissions:
         """
         if table.startswith(LOG_PREFIX):
             names = (table, family_table(table))
-            logs = {
+            log_table_projects = {
                 project
                 for family, project in self._log_projects.items()
                 if table_name(family) in names
             }
-            return logs or {EVERYWHERE}
+            return log_table_projects or {EVERYWHERE}
         source_table = table.removesuffix(DEAD_LETTERS)
-        storage = f"table {source_table}"
-        projects = set(self._tables[storage])
+        storage_key = f"table {source_table}"
+        projects = set(self._tables[storage_key])
         if source_table in self.tables:
-            projects.add(self._last_owner.get(storage, EVERYWHERE))
+            projects.add(self._last_owner.get(storage_key, EVERYWHERE))
         return projects or {EVERYWHERE}
 
     def _target_roles(self, resource: Resource) -> Iterator[RequiredRole]:
@@ -134,7 +134,11 @@ class ChangePermissions:
 
     def _storage_projects(self, resource: Resource) -> set[str]:
         """Returns the projects whose sources share a table or stream with ``resource``."""
-        return {project for storage in _storage_keys(resource) for project in self._tables[storage]}
+        return {
+            project
+            for storage_key in _storage_keys(resource)
+            for project in self._tables[storage_key]
+        }
 
     def _layer_projects(self, experiment: Resource) -> set[str]:
         """Returns the projects whose experiments compete for traffic in the same layer."""
@@ -150,7 +154,7 @@ class ChangePermissions:
 
     @cached_property
     def _projects(self) -> dict[str, str]:
-        return {each.address: resource_project(each, {}) for each in self.resources}
+        return {resource.address: resource_project(resource, {}) for resource in self.resources}
 
     @cached_property
     def _sharing_rules(self) -> Visibility:
@@ -159,8 +163,12 @@ class ChangePermissions:
     @cached_property
     def _last_owner(self) -> dict[str, str]:
         """Maps each table and stream to the project of its most recently applied source."""
-        sources = (each for each in self.applied if each.kind == "Source")
-        return {storage: each.project for each in sources for storage in _storage_keys(each)}
+        sources = (resource for resource in self.applied if resource.kind == "Source")
+        return {
+            storage_key: resource.project
+            for resource in sources
+            for storage_key in _storage_keys(resource)
+        }
 
     @cached_property
     def _log_projects(self) -> dict[str, str]:
@@ -185,8 +193,8 @@ class ChangePermissions:
     def _tables(self) -> defaultdict[str, set[str]]:
         projects = defaultdict[str, set[str]](set)
         for resource in self.resources:
-            for storage in _storage_keys(resource) if resource.kind == "Source" else ():
-                projects[storage].add(resource.project)
+            for storage_key in _storage_keys(resource) if resource.kind == "Source" else ():
+                projects[storage_key].add(resource.project)
         return projects
 
 

@@ -13,17 +13,19 @@ from tondo.app.operations.project_lookup import family_project
 _RUN_ID = re.compile(r"\w[\w.-]*")
 
 
-def check_run_recorded(platform: Platform, who: Identity, run: str) -> None:
+def check_run_recorded(platform: Platform, identity: Identity, run_id: str) -> None:
     """Raises NotFound if a submitted run has not been recorded in the catalog yet.
 
     Clients start polling immediately after submitting a run. If the caller has access to the run's
     model family, this 404 is expected and is not audited as an access denial.
     """
-    if not _RUN_ID.fullmatch(run):
+    if not _RUN_ID.fullmatch(run_id):
         return
     with platform.catalog() as catalog:
-        if catalog.find("Run", run) is not None:
+        if catalog.find("Run", run_id) is not None:
             return
-    family = requested_family(platform.home.training / run)
-    if family is not None and who.may(Role.VIEWER, family_project(platform, family)):
-        raise NotFound(f'Run "{run}" not found', "If it was just started, try again in a moment.")
+    family = requested_family(platform.home.training / run_id)
+    if family is not None and identity.may(Role.VIEWER, family_project(platform, family)):
+        raise NotFound(
+            f'Run "{run_id}" not found', "If it was just started, try again in a moment."
+        )

@@ -67,18 +67,18 @@ def start_operation(
         return StartedWork(work=store.begin(who.name, platform.home.root, request))
 
 
-def _resolve_uploads(store: OperationStore, who: Identity, value: Any) -> Any:
+def _resolve_uploads(store: OperationStore, identity: Identity, value: Any) -> Any:
     """Replaces the upload ids in a request body with file paths."""
     if not isinstance(value, BaseModel):
         return value
     paths: dict[str, Any] = {}
     for name in file_fields(type(value)):
         file_ids = getattr(value, name)
-        find = store.rows if name == ROWS_FIELD else store.file
+        resolve_upload = store.rows if name == ROWS_FIELD else store.file
         if isinstance(file_ids, list):
-            paths[name] = [str(find(who.name, id)) for id in file_ids]
+            paths[name] = [str(resolve_upload(identity.name, file_id)) for file_id in file_ids]
         elif file_ids:
-            paths[name] = str(find(who.name, file_ids))
+            paths[name] = str(resolve_upload(identity.name, file_ids))
     return value.model_copy(update=paths)
 
 
@@ -109,7 +109,7 @@ def _run_request(
         raise Conflict(
             "the platform is still running an earlier release of Tondo", "Run: tondo restart"
         )
-    target: AnyOperation = getattr(import_module(module), operation)
+    target_operation: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)
@@ -117,28 +117,28 @@ def _run_request(
     file_type = next(
         (a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), ""
     )
-    for name, parameter in target.signature.parameters.items():
+    for name, parameter in target_operation.signature.parameters.items():
         if parameter.annotation is NewFile:
             arguments[name] = str(entry_file_path(folder, f"{operation}.{file_type or 'parquet'}"))
-    for name, parameter in target.parts.items():
+    for name, parameter in target_operation.parts.items():
         if is_body(parameter.annotation):
             arguments[name] = validate_body(parameter.annotation, arguments[name])
-    if target.is_long_running:
+    if target_operation.is_long_running:
         arguments["advance"] = _progress_reporter(folder)
-    return target.run(replace(open_platform(), project=STORED), identity, **arguments)
+    return target_operation.run(replace(open_platform(), project=STORED), identity, **arguments)
 
 
 def _progress_reporter(folder: Path) -> ProgressCallback:
     """Returns a throttled callback that writes progress to ``folder``."""
     last_update = -_PROGRESS_INTERVAL_S
 
-    def advance(step: str, done: int, total: int) -> None:
+    def report_progress(step: str, completed_count: int, total: int) -> None:
         nonlocal last_update
         if monotonic() - last_update >= _PROGRESS_INTERVAL_S:
-            write_progress(folder, step, done, total)
+            write_progress(folder, step, completed_count, total)
             last_update = monotonic()
 
-    return advance
+    return report_progress
 
 
 if __name__ == "__main__":

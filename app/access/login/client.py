@@ -62,10 +62,10 @@ class OidcClient:
     @property
     def parameters(self) -> dict[str, str]:
         """The client id and scopes to send in an authorization request."""
-        supported = self._metadata.get("scopes_supported")
+        supported_scopes = self._metadata.get("scopes_supported")
         scopes = self._offer.scopes.split()
         # Some providers reject this scope, and issue refresh tokens without it.
-        if isinstance(supported, list) and "offline_access" not in supported:
+        if isinstance(supported_scopes, list) and "offline_access" not in supported_scopes:
             scopes = [scope for scope in scopes if scope != "offline_access"]
         return {"client_id": self._offer.client_id, "scope": " ".join(scopes)}
 

@@ -39,34 +39,36 @@ def run_browser_flow(
     """
     import httpx
 
-    state, nonce, verifier = (secrets.token_urlsafe(32) for _ in range(3))
-    challenge = urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=").decode()
-    with _redirect_server(port, state) as (redirect, callbacks):
-        page = httpx.URL(client.address("authorization_endpoint")).copy_merge_params(
+    state, nonce, code_verifier = (secrets.token_urlsafe(32) for _ in range(3))
+    code_challenge = (
+        urlsafe_b64encode(sha256(code_verifier.encode()).digest()).rstrip(b"=").decode()
+    )
+    with _redirect_server(port, state) as (redirect_uri, callbacks):
+        authorization_url = httpx.URL(client.address("authorization_endpoint")).copy_merge_params(
             {
                 **client.parameters,
                 "response_type": "code",
-                "redirect_uri": redirect,
+                "redirect_uri": redirect_uri,
                 "state": state,
                 "nonce": nonce,
-                "code_challenge": challenge,
+                "code_challenge": code_challenge,
                 "code_challenge_method": "S256",
             }
         )
-        open_page(str(page))
+        open_page(str(authorization_url))
         try:
-            callback = callbacks.get(timeout=_TIMEOUT_S)
+            callback_query = callbacks.get(timeout=_TIMEOUT_S)
         except Empty:
             message = f"sign-in timed out after {_TIMEOUT_S:.0f} seconds"
             raise Unavailable(message, "Run the command again.") from None
-    if "code" not in callback:
-        raise sign_in_error(callback)
+    if "code" not in callback_query:
+        raise sign_in_error(callback_query)
     response = client.post(
         "token_endpoint",
         grant_type="authorization_code",
-        code=callback["code"],
-        redirect_uri=redirect,
-        code_verifier=verifier,
+        code=callback_query["code"],
+        redirect_uri=redirect_uri,
+        code_verifier=code_verifier,
     )
     return client.tokens(response, nonce=nonce)
 
@@ -81,12 +83,12 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
 
         def do_GET(self) -> None:
             query = dict(parse_qsl(urlsplit(self.path).query))
-            is_ours = secrets.compare_digest(query.get("state", "").encode(), state.encode())
-            self.send_response(200 if is_ours else 400)
+            state_matches = secrets.compare_digest(query.get("state", "").encode(), state.encode())
+            self.send_response(200 if state_matches else 400)
             self.send_header("content-type", "text/plain; charset=utf-8")
             self.end_headers()
-            self.wfile.write(_RECEIVED_PAGE if is_ours else _MISMATCH_PAGE)
-            if is_ours:
+            self.wfile.write(_RECEIVED_PAGE if state_matches else _MISMATCH_PAGE)
+            if state_matches:
                 callbacks.put(query)
 
         def log_message(self, format: str, *arguments: Any) -> None:
@@ -116,7 +118,7 @@ _MAX_WAIT_S = 1_800
 
 def run_device_flow(
     client: OidcClient,
-    show: Callable[[str], object],
+    show_message: Callable[[str], object],
     clock: Clock,
     wait: Callable[[float], object] = time.sleep,
 ) -> Tokens:
@@ -127,8 +129,8 @@ def run_device_flow(
     status, grant = client.post(DEVICE_ENDPOINT, **client.parameters)
     if status != 200 or not grant.get("device_code") or not grant.get("user_code"):
         raise sign_in_error(grant)
-    show(f"On any device, open {grant.get('verification_uri')}")
-    show(f"and enter the code {grant['user_code']}")
+    show_message(f"On any device, open {grant.get('verification_uri')}")
+    show_message(f"and enter the code {grant['user_code']}")
     interval_s = _duration_or_default(grant.get("interval"), _POLL_INTERVAL_S)
     deadline = clock.now() + int(
         _duration_or_default(grant.get("expires_in"), _MAX_WAIT_S) * SECOND

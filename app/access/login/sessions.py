@@ -44,7 +44,7 @@ def address(url: str) -> str:
 
 def sign_in(
     url: str,
-    show: Callable[[str], object],
+    show_message: Callable[[str], object],
     open_page: Callable[[str], object] | None,
     port: int = 0,
     clock: Clock = _CLOCK,
@@ -58,12 +58,16 @@ def sign_in(
     config = fetch_sign_on_config(url)
     client = OidcClient(config, clock)
     if open_page is None and client.has(DEVICE_ENDPOINT):
-        tokens = run_device_flow(client, show, clock)
+        tokens = run_device_flow(client, show_message, clock)
     else:
         tokens = run_browser_flow(
             client,
             open_page
-            or (lambda page: show(f"Open this page in a browser on this machine:\n{page}")),
+            or (
+                lambda page_url: show_message(
+                    f"Open this page in a browser on this machine:\n{page_url}"
+                )
+            ),
             port,
         )
     with exclusive_file_lock(_sessions_folder() / "lock"):

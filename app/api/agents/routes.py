@@ -24,9 +24,9 @@ routes = Routes("Agents")
 class _McpHttpResponse(Response):
     """Delegates reading the request and writing the response to the MCP library."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run_operation: Run) -> None:
         super().__init__()
-        self._run = run
+        self._run = run_operation
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         from tondo.app.api.agents.server import serve_mcp_request

@@ -25,20 +25,22 @@ Find features and models before you make new ones. Tools that change something f
 plan and a text to confirm it: show the plan to the person you work for, then repeat the call."""
 
 
-def serve_stdio(run: Run) -> None:
+def serve_stdio(run_operation: Run) -> None:
     """Serves MCP on standard input and output until the agent closes the input."""
-    server = _build_server(run)
+    server = _build_server(run_operation)
 
     async def serve() -> None:
-        async with stdio_server() as (read, write):
-            await server.run(read, write, server.create_initialization_options())
+        async with stdio_server() as (read_stream, write_stream):
+            await server.run(read_stream, write_stream, server.create_initialization_options())
 
     anyio.run(serve)
 
 
-async def serve_mcp_request(run: Run, scope: Any, receive: Any, send: Any) -> None:
+async def serve_mcp_request(run_operation: Run, scope: Any, receive: Any, send: Any) -> None:
     """Handles one stateless MCP request."""
-    manager = StreamableHTTPSessionManager(_build_server(run), json_response=True, stateless=True)
+    manager = StreamableHTTPSessionManager(
+        _build_server(run_operation), json_response=True, stateless=True
+    )
     async with manager.run():
         await manager.asgi_app(scope, receive, send)
 
@@ -59,15 +61,15 @@ def _tool_definitions() -> list[types.Tool]:
     ]
 
 
-def _build_server(run: Run) -> Server[Any]:
-    async def list_tools(context: Any, call: Any) -> types.ListToolsResult:
+def _build_server(run_operation: Run) -> Server[Any]:
+    async def list_tools(context: Any, params: Any) -> types.ListToolsResult:
         return types.ListToolsResult(tools=_tool_definitions())
 
-    async def call_tool(context: Any, call: types.CallToolRequestParams) -> types.CallToolResult:
-        work = partial(_call_tool, run, call.name, call.arguments or {})
-        text, has_failed = await anyio.to_thread.run_sync(work)
+    async def call_tool(context: Any, params: types.CallToolRequestParams) -> types.CallToolResult:
+        invoke_tool = partial(_call_tool, run_operation, params.name, params.arguments or {})
+        text, is_error = await anyio.to_thread.run_sync(invoke_tool)
         content: list[types.ContentBlock] = [types.TextContent(type="text", text=text)]
-        return types.CallToolResult(content=content, is_error=has_failed)
+        return types.CallToolResult(content=content, is_error=is_error)
 
     return Server(
         "tondo",
@@ -78,13 +80,13 @@ def _build_server(run: Run) -> Server[Any]:
     )
 
 
-def _call_tool(run: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
+def _call_tool(run_operation: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
     """Calls a tool. Returns its JSON result or error message, and whether it failed."""
     interface.set("MCP")  # each call has its own context
     try:
         if name not in TOOLS:
             raise NotFound(f"tool {name!r} not found", did_you_mean(name, TOOLS, "tools"))
-        result = TOOLS[name].answer(run, arguments)
+        result = TOOLS[name].answer(run_operation, arguments)
         return orjson.dumps(result, default=str, option=orjson.OPT_NON_STR_KEYS).decode(), False
     except TondoError as error:
         return f"{error.what}\n{error.hint}".strip(), True

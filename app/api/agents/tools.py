@@ -69,29 +69,29 @@ class Tool:
                 fields[name] = (parameter.annotation, default)
         if self.operation.changes:
             fields["confirm"] = (str, Field("", description=_CONFIRM_DESCRIPTION))
-        bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
-        allows_extra = any(body.model_config.get("extra") == "allow" for body in bodies)
+        body_models = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        allows_extra = any(body.model_config.get("extra") == "allow" for body in body_models)
         config = ConfigDict(extra="allow" if allows_extra else "forbid")
         return create_model(self.name, __config__=config, **fields)
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation. For an unconfirmed write, returns a plan instead."""
-        nested = self._nest_arguments(validate_body(self.arguments, arguments))
+        nested_arguments = self._nest_arguments(validate_body(self.arguments, arguments))
         if not self.operation.changes:
-            return self._execute(run, nested)
+            return self._execute(run, nested_arguments)
         request = {name: value for name, value in arguments.items() if name != "confirm"}
         text = json.dumps([self.name, request], sort_keys=True)
         digest = hashlib.sha256(text.encode()).hexdigest()[:12]
         confirmed_digest, _, position = str(arguments.get("confirm", "")).partition("-")
         if confirmed_digest == digest:
-            return self._execute(run, self._confirm_arguments(nested, position))
-        plan = self._plan(run, nested)
-        confirm = f"{digest}-{plan['position']}" if "position" in plan else digest
+            return self._execute(run, self._confirm_arguments(nested_arguments, position))
+        plan = self._plan(run, nested_arguments)
+        confirmation_token = f"{digest}-{plan['position']}" if "position" in plan else digest
         return UnconfirmedToolCall(
-            done=False, change=self.about, request=request, plan=plan, confirm=confirm
+            done=False, change=self.about, request=request, plan=plan, confirm=confirmation_token
         )
 
-    def _execute(self, run: Run, arguments: Mapping[str, Any]) -> Any:
+    def _execute(self, run_operation: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
         if (
@@ -101,35 +101,39 @@ class Tool:
         ):
             file = body[_ROWS_FIELD]
             if isinstance(file, list):
-                upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS_FIELD: file})
+                upload: UploadedFile = run_operation(
+                    files_and_work.send_rows, request={_ROWS_FIELD: file}
+                )
                 file = upload["file"]
             is_single_file = not self.operation.accepts_many_files(_ROWS_FIELD)
             arguments = {
                 **arguments,
                 "request": {**body, _ROWS_FIELD: file if is_single_file else [file]},
             }
-        result = run(self.operation, **arguments)
+        result = run_operation(self.operation, **arguments)
         if not self.operation.is_long_running:
             return result
         response: StartedWork = result
         state: WorkState
         deadline = monotonic() + _TIMEOUT_S
-        while not (state := run(files_and_work.show_work, work=response["work"]))["ended"]:
+        while not (state := run_operation(files_and_work.show_work, work=response["work"]))[
+            "ended"
+        ]:
             if monotonic() >= deadline:
                 return RunningToolCall(
                     work=response["work"], progress=state["progress"], next=_STILL_RUNNING_HINT
                 )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
-            rows = run(files_and_work.read_rows, file=response["work"])
+            rows = run_operation(files_and_work.read_rows, file=response["work"])
             return {**state["result"], "file": response["work"], "first": rows}
         return state["result"]
 
     @property
     def _file_fields(self) -> set[str]:
         """The names of the request fields that reference files."""
-        bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
-        return {name for body in bodies for name in file_fields(body)}
+        body_models = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        return {name for body in body_models for name in file_fields(body)}
 
     @property
     def about(self) -> str:
@@ -149,15 +153,19 @@ class Tool:
             for name, parameter in self.operation.parts.items()
         }
 
-    def _plan(self, run: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    def _plan(self, run_operation: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the planned changes, or an empty dict if the operation has no dry run."""
         if self.operation is project_operations.apply:
             desired_state = {
                 n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")
             }
-            return dict(run(project_operations.plan, wanted=desired_state))
+            return dict(run_operation(project_operations.plan, wanted=desired_state))
         dry_run_arguments = self._with_body_field(arguments, "dry_run", True)
-        return {} if dry_run_arguments is None else {"trial": self._execute(run, dry_run_arguments)}
+        return (
+            {}
+            if dry_run_arguments is None
+            else {"trial": self._execute(run_operation, dry_run_arguments)}
+        )
 
     def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
         """Returns the arguments for executing a confirmed plan.

@@ -38,23 +38,25 @@ def sign_in_page(next: str = "") -> HTMLResponse:
 def sign_in(request: Request, form: Form) -> Response:
     """Opens a session with an API key."""
     check_same_origin(request.method, request.headers)
-    callers: Callers = request.app.state.callers
-    header, next_path = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
+    authenticator: Callers = request.app.state.callers
+    authorization, next_path = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
     try:
-        _ = callers.authenticate_key(header) or callers.authenticate_sign_on(header)
+        _ = authenticator.authenticate_key(authorization) or authenticator.authenticate_sign_on(
+            authorization
+        )
     except TondoError as error:
         return render_page("sign-in", None, 401, problem=error.what, next=next_path)
-    return _start_session(request, header, next_path)
+    return _start_session(request, authorization, next_path)
 
 
 @routes.get("/enter")
 def enter(request: Request, ticket: str = "") -> Response:
     """Opens a session with a ticket from ``tondo console``."""
-    header = _sessions(request).redeem(ticket)
-    if header is None:
+    authorization = _sessions(request).redeem(ticket)
+    if authorization is None:
         problem = "The link has expired or was already used. Run tondo console again."
         return render_page("sign-in", None, 401, problem=problem, next="")
-    return _start_session(request, header)
+    return _start_session(request, authorization)
 
 
 @routes.post("/sign-out")
@@ -69,8 +71,8 @@ def sign_out(request: Request) -> Response:
 @routes.add("POST", "/deployments/{deployment}", Role.OWNER)
 def order(platform: PlatformDep, who: Caller, deployment: str, form: Form) -> RedirectResponse:
     """Pauses, resumes, promotes, aborts or undoes a rollout."""
-    order = deployment_operations.Order.model_validate(form)
-    deployment_operations.order_rollout(platform, who, deployment, order)
+    command = deployment_operations.Order.model_validate(form)
+    deployment_operations.order_rollout(platform, who, deployment, command)
     return redirect_to("deployments", deployment)
 
 
@@ -83,13 +85,13 @@ def promote(platform: PlatformDep, reference: str, form: Form) -> RedirectRespon
     return redirect_to("models", reference)
 
 
-def _start_session(request: Request, header: str, next_path: str = "") -> RedirectResponse:
+def _start_session(request: Request, authorization: str, next_path: str = "") -> RedirectResponse:
     """Opens a session and redirects to the page that was originally requested."""
-    is_page = next_path.startswith(f"{CONSOLE_PATH}/") and ".." not in next_path
-    response = RedirectResponse(next_path, 303) if is_page else redirect_to()
+    is_console_page = next_path.startswith(f"{CONSOLE_PATH}/") and ".." not in next_path
+    response = RedirectResponse(next_path, 303) if is_console_page else redirect_to()
     is_https = "https" in (request.url.scheme, request.headers.get("x-forwarded-proto"))
-    session = _sessions(request).open(header)
-    response.set_cookie(COOKIE, session, path="/api", httponly=True, secure=is_https)
+    session_id = _sessions(request).open(authorization)
+    response.set_cookie(COOKIE, session_id, path="/api", httponly=True, secure=is_https)
     return response
 
 

@@ -30,16 +30,19 @@ class TimeAxis(Axis):
         """Returns evenly spaced tick positions, aligned to round time intervals."""
         min_step = (self.high - self.low) / _TICKS
         step = next(
-            (each for each in _TICK_STEPS_MINUTES if each >= min_step), _TICK_STEPS_MINUTES[-1]
+            (minutes for minutes in _TICK_STEPS_MINUTES if minutes >= min_step),
+            _TICK_STEPS_MINUTES[-1],
         )
         first_index = -int(-self.low // step)
         return [float(k * step) for k in range(first_index, int(self.high // step) + 1)]
 
     def text(self, value: float) -> str:
         """Formats a tick as a time of day, or as a date if the axis spans over two days."""
-        at = datetime.fromtimestamp(value * 60, UTC)
+        tick_time = datetime.fromtimestamp(value * 60, UTC)
         return (
-            f"{at:%H:%M}" if self.high - self.low <= 2 * _MINUTES_PER_DAY else f"{at:%b} {at.day}"
+            f"{tick_time:%H:%M}"
+            if self.high - self.low <= 2 * _MINUTES_PER_DAY
+            else f"{tick_time:%b} {tick_time.day}"
         )
 
 
@@ -60,7 +63,7 @@ def time_chart(
     all_series = [
         Series(
             " ".join(map(_shorten_label, line.labels)) or "all",
-            [(at / MINUTE, y) for at, y in line.points],
+            [(timestamp / MINUTE, y) for timestamp, y in line.points],
             color,
         )
         for line, color in zip(plot_lines, LINE_COLORS, strict=False)
@@ -76,8 +79,8 @@ def merge_lines(lines: Iterable[MetricLine], group_by: Callable[[Labels], str]) 
     """Groups time series by ``group_by(labels)`` and sums each group."""
     totals: defaultdict[str, defaultdict[int, float]] = defaultdict(lambda: defaultdict(float))
     for line in lines:
-        for at, value in line.points:
-            totals[group_by(line.labels)][at] += value
+        for timestamp, value in line.points:
+            totals[group_by(line.labels)][timestamp] += value
     return [
         MetricLine((label,), tuple(sorted(points.items())))
         for label, points in sorted(totals.items())
@@ -86,14 +89,21 @@ def merge_lines(lines: Iterable[MetricLine], group_by: Callable[[Labels], str]) 
 
 def slo_charts(history: Sequence[tuple[int, SloCounts]], now: int) -> list[Chart]:
     """Charts a model's request rate and the fractions of failed and late requests."""
-    history = [(at, each) for at, each in history if at + SPAN <= now]
-    rates = [(at, each.requests / (SPAN / MINUTE)) for at, each in history]
-    failed = [(at, each.failed / max(1, each.requests)) for at, each in history]
-    late = [(at, each.late / max(1, each.answered)) for at, each in history]
-    fractions = [MetricLine(("late",), tuple(late)), MetricLine(("failed",), tuple(failed))]
+    history = [(timestamp, counts) for timestamp, counts in history if timestamp + SPAN <= now]
+    rates = [(timestamp, counts.requests / (SPAN / MINUTE)) for timestamp, counts in history]
+    failed_fractions = [
+        (timestamp, counts.failed / max(1, counts.requests)) for timestamp, counts in history
+    ]
+    late_fractions = [
+        (timestamp, counts.late / max(1, counts.answered)) for timestamp, counts in history
+    ]
+    fraction_lines = [
+        MetricLine(("late",), tuple(late_fractions)),
+        MetricLine(("failed",), tuple(failed_fractions)),
+    ]
     charts = [
         time_chart("Requests", "per minute", [MetricLine(("requests",), tuple(rates))]),
-        time_chart("Failed or late", "of all requests", fractions, is_share=True),
+        time_chart("Failed or late", "of all requests", fraction_lines, is_share=True),
     ]
     return [chart for chart in charts if chart is not None]
 
@@ -110,7 +120,9 @@ def build_metric_charts(
 
 
 def _scale_line(line: MetricLine, scale: float) -> MetricLine:
-    return MetricLine(line.labels, tuple((at, value * scale) for at, value in line.points))
+    return MetricLine(
+        line.labels, tuple((timestamp, value * scale) for timestamp, value in line.points)
+    )
 
 
 def _shorten_label(label: str) -> str:

@@ -31,13 +31,13 @@ def _sign_in_url() -> str:
     from tondo.app.errors import Unavailable
     from tondo.app.installation.settings import remote_endpoint
 
-    connection = remote_endpoint()
-    if connection is None:
-        cluster, key = platform().cluster(), platform().home.operator_key
+    endpoint = remote_endpoint()
+    if endpoint is None:
+        cluster, key_path = platform().cluster(), platform().home.operator_key
         if cluster is None or platform().settings.http.api == "off":
             raise Unavailable(
                 "the control API is not running", "Set http.api to on, then run: tondo up"
             )
-        connection = (cluster.http, key.read_text().strip())
-    ticket: ConsoleTicket = connect(*connection).ask("POST", "/tickets")
-    return f"{connection[0].rstrip('/')}{ticket['path']}"
+        endpoint = (cluster.http, key_path.read_text().strip())
+    ticket: ConsoleTicket = connect(*endpoint).ask("POST", "/tickets")
+    return f"{endpoint[0].rstrip('/')}{ticket['path']}"

@@ -43,11 +43,11 @@ def build_deployment_charts(
 ) -> list[Chart]:
     """Builds the charts for a deployment that recently served ``versions``."""
     now = platform.clock.now()
-    requests = SloLedger(platform.home.levels).course(spec.served_as, now - _REQUEST_WINDOW)
+    request_history = SloLedger(platform.home.levels).course(spec.served_as, now - _REQUEST_WINDOW)
     with platform.catalog() as catalog:
         monitors = _monitor_names(catalog, spec.family)
     charts = [
-        *slo_charts(requests, now),
+        *slo_charts(request_history, now),
         time_chart(
             "Scores",
             "median",
@@ -104,13 +104,16 @@ def _medians(
 
 def _monitor_names(catalog: Catalog, family: str) -> list[str]:
     monitors = [stored.resource for stored in catalog.list("Monitor")]
-    return [each.name for each in monitors if each.spec["family"] == family]
+    return [monitor.name for monitor in monitors if monitor.spec["family"] == family]
 
 
 def _drift_line(home: Home, monitor: str, since: int) -> MetricLine:
     """Returns the fraction of columns that drifted in each check."""
-    checks = ((parse_time(each["until"]), each) for each in results(home, monitor))
-    points = ((at, len(each["drifted"]) / max(1, each["compared"])) for at, each in checks)
+    checks = ((parse_time(check["until"]), check) for check in results(home, monitor))
+    points = (
+        (timestamp, len(check["drifted"]) / max(1, check["compared"]))
+        for timestamp, check in checks
+    )
     return MetricLine((monitor,), tuple(point for point in points if point[0] >= since))
 
 

@@ -53,8 +53,8 @@ class DriftTable(TypedDict):
 def drift_counts(results: Sequence[DriftCheck]) -> list[DriftCount]:
     """Returns the numbers of drifted and compared columns in each recent check."""
     return [
-        {"until": each["until"], "drifted": len(each["drifted"]), "compared": each["compared"]}
-        for each in results[-_MAX_CHECKS:]
+        {"until": check["until"], "drifted": len(check["drifted"]), "compared": check["compared"]}
+        for check in results[-_MAX_CHECKS:]
     ]
 
 
@@ -65,10 +65,10 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
     """
     if not results:
         return {"latest": None, "rows": [], "segments": [], "segment": ""}
-    latest, recent = results[-1], results[-_MAX_CHECKS:]
+    latest_check, recent_checks = results[-1], results[-_MAX_CHECKS:]
     history: dict[tuple[str, int], ColumnDrift] = {
         (column["column"], check_index): column
-        for check_index, result in enumerate(recent)
+        for check_index, result in enumerate(recent_checks)
         for column in result["columns"]
         if column["segment"] == segment
     }
@@ -85,17 +85,17 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
                     "psi": past_result["psi"] if past_result else None,
                     "drifted": past_result is not None and past_result["drifted"],
                 }
-                for check_index, result in enumerate(recent)
+                for check_index, result in enumerate(recent_checks)
                 for past_result in [history.get((column["column"], check_index))]
             ],
         }
-        for column in latest["columns"]
+        for column in latest_check["columns"]
         if column["segment"] == segment
     ]
     return {
-        "latest": latest,
+        "latest": latest_check,
         "rows": sorted(rows, key=lambda row: -(row["strength"] or 0.0)),
-        "segments": sorted({column["segment"] for column in latest["columns"]}),
+        "segments": sorted({column["segment"] for column in latest_check["columns"]}),
         "segment": segment,
     }
 
@@ -111,9 +111,11 @@ def _has_psi(column: ColumnDrift | None) -> bool:
 def _drift_strength(column: ColumnDrift | None) -> float | None:
     if column is None:
         return None
-    pairs = (
+    values_and_limits = (
         (column["psi"], column["psiThreshold"]),
         (column.get("outside"), column.get("outsideThreshold")),
         (column.get("commonestNew"), column.get("commonestNewThreshold")),
     )
-    return max((float(value / limit) for value, limit in pairs if value and limit), default=0.0)
+    return max(
+        (float(value / limit) for value, limit in values_and_limits if value and limit), default=0.0
+    )

@@ -89,10 +89,10 @@ def _reduce_crossings(columns: Sequence[list[LineageNode]], links: Sequence[Line
     for _ in range(_SWEEPS):
         for column in columns:
             positions = {
-                node["thing"]: (row + 0.5) / len(other)
-                for other in columns
-                if other is not column
-                for row, node in enumerate(other)
+                node["thing"]: (row + 0.5) / len(other_column)
+                for other_column in columns
+                if other_column is not column
+                for row, node in enumerate(other_column)
             }
             column.sort(
                 key=lambda node: (
@@ -103,11 +103,11 @@ def _reduce_crossings(columns: Sequence[list[LineageNode]], links: Sequence[Line
 
 
 def _mean_position(nodes: Sequence[str], positions: Mapping[str, float]) -> float:
-    values = [positions[each] for each in nodes if each in positions]
+    values = [positions[node] for node in nodes if node in positions]
     return round(sum(values) / len(values), 6) if values else 0.5
 
 
 def _edge_path(start: NodeBox, end: NodeBox) -> str:
-    left, right = start.x + _WIDTH, end.x
-    middle = (left + right) // 2
-    return f"M{left} {start.y}C{middle} {start.y} {middle} {end.y} {right} {end.y}"
+    start_x, end_x = start.x + _WIDTH, end.x
+    middle_x = (start_x + end_x) // 2
+    return f"M{start_x} {start.y}C{middle_x} {start.y} {middle_x} {end.y} {end_x} {end.y}"

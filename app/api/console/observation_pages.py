@@ -54,7 +54,8 @@ def metrics(request: Request, platform: PlatformDep, who: Caller) -> HTMLRespons
 def streams(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the status of every stream."""
     rows = [
-        {**each, **_summarize_stream(each)} for each in stream_routes.list_streams(platform, who)
+        {**source, **_summarize_stream(source)}
+        for source in stream_routes.list_streams(platform, who)
     ]
     return render_page("streams", who, rows=rows)
 
@@ -63,32 +64,32 @@ def streams(platform: PlatformDep, who: Caller) -> HTMLResponse:
 def stream(request: Request, platform: PlatformDep, who: Caller, source: str) -> HTMLResponse:
     """Renders a stream's partitions and dead letters."""
     status = stream_routes.stream(platform, source)
-    recent: RecentMetrics = request.app.state.metrics
-    candidates = [
+    recent_metrics: RecentMetrics = request.app.state.metrics
+    candidate_charts = [
         time_chart(
             title,
             unit,
-            _partition_lines(recent.lines(name, platform.clock.now()), status["stream"]),
+            _partition_lines(recent_metrics.lines(name, platform.clock.now()), status["stream"]),
         )
         for name, title, unit in (
             (_LAG, "Ingestion lag", "seconds"),
             (_BACKLOG, "Waiting events", "events"),
         )
     ]
-    charts = [chart for chart in candidates if chart is not None]
+    charts = [chart for chart in candidate_charts if chart is not None]
     return render_page("stream", who, **status, **_summarize_stream(status), charts=charts)
 
 
 @routes.add("GET", "/drift", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def drift(platform: PlatformDep, who: Caller, after: str = "") -> HTMLResponse:
     """Renders the monitors with their latest results."""
-    stored, cursor = list_resource_page(platform, who, "Monitor", limit=_PAGE_SIZE, after=after)
+    monitors, cursor = list_resource_page(platform, who, "Monitor", limit=_PAGE_SIZE, after=after)
     rows = [
         {
             **document,
             "course": drift_counts(monitoring_routes.drift(platform, document["metadata"]["name"])),
         }
-        for document in map(to_resource_document, stored)
+        for document in map(to_resource_document, monitors)
     ]
     return render_page("drift", who, rows=rows, next=cursor)
 
@@ -143,12 +144,14 @@ def lineage(platform: PlatformDep, who: Caller, of: str) -> HTMLResponse:
     return render_page("lineage", who, **graph, picture=layout_lineage(graph))
 
 
-def metric_charts(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
+def metric_charts(
+    request: Request, platform: Platform, group: str, identity: Identity
+) -> list[Chart]:
     """Builds the charts for a metric group."""
-    recent: RecentMetrics = request.app.state.metrics
+    recent_metrics: RecentMetrics = request.app.state.metrics
     group_label_count = 1 if group == _LLM_METRIC_GROUP else 0  # chart each provider separately
     metrics = known_metrics()[group]
-    lines = visible_lines(recent, platform, who, metrics, group_label_count)
+    lines = visible_lines(recent_metrics, platform, identity, metrics, group_label_count)
     return list(
         build_metric_charts({name: metrics[name] for name in metrics if name in lines}, lines)
     )
@@ -156,7 +159,7 @@ def metric_charts(request: Request, platform: Platform, group: str, who: Identit
 
 def _summarize_stream(stream: StreamedSource) -> _StreamSummary:
     """Summarizes a stream's partitions: worst phase, total backlog and highest lag."""
-    states = [each["state"] for each in stream["partitions"]]
+    states = [partition["state"] for partition in stream["partitions"]]
     live_states = [state for state in states if state is not None]
     if len(live_states) < len(states):
         phase = "Silent"
@@ -173,5 +176,5 @@ def _summarize_stream(stream: StreamedSource) -> _StreamSummary:
 
 def _partition_lines(lines: list[MetricLine], stream: str) -> list[MetricLine]:
     """Returns a stream's metric series, labeled by partition."""
-    matches = (line for line in lines if line.labels[0] == stream)
-    return [MetricLine((f"partition {line.labels[1]}",), line.points) for line in matches]
+    stream_lines = (line for line in lines if line.labels[0] == stream)
+    return [MetricLine((f"partition {line.labels[1]}",), line.points) for line in stream_lines]

@@ -77,16 +77,16 @@ _ROLLOUT_ACTIONS = ("pause", "resume", "promote", "abort", "undo")
 def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the home page: open issues, SLOs and recent changes."""
     can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
-    slo_rows = [each for each in measure_models(platform) if can_view(each.deployment.project)]
-    unhealthy = (each.data() for each in slo_rows if each.health.state != "ok")
+    slo_rows = [row for row in measure_models(platform) if can_view(row.deployment.project)]
+    unhealthy_rows = (row.data() for row in slo_rows if row.health.state != "ok")
     return render_page(
         "home",
         who,
-        needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy),
+        needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy_rows),
         share=percent,
-        levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, slo_rows, key=_urgency_key)],
+        levels=[row.data() for row in nsmallest(_MAX_SLO_ROWS, slo_rows, key=_urgency_key)],
         total=len(slo_rows),
-        requests=sum(each.hour.counts.requests for each in slo_rows),
+        requests=sum(row.hour.counts.requests for row in slo_rows),
         charts=_traffic_charts(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
         changes=_visible_changes(platform, who, 10),
     )
@@ -103,20 +103,22 @@ def deployments(
     platform: PlatformDep, who: Caller, find: str = "", after: str = ""
 ) -> HTMLResponse:
     """Renders the deployments with their states."""
-    stored, cursor = list_resource_page(
+    stored_deployments, cursor = list_resource_page(
         platform, who, "Deployment", limit=_PAGE_SIZE, after=after, named=find.strip()
     )
-    health = unhealthy_deployments(platform, [entry.resource for entry in stored])
+    health_by_deployment = unhealthy_deployments(
+        platform, [entry.resource for entry in stored_deployments]
+    )
     rows = [
         {
             "name": entry.resource.name,
-            "health": health.get(entry.resource.name),
+            "health": health_by_deployment.get(entry.resource.name),
             "project": entry.resource.project,
             "phase": entry.status.phase,
             "version": (primary := progress_from_status(entry.status).pushed) and primary.version,
             "message": getattr(entry.status.condition("Ready"), "message", ""),
         }
-        for entry in stored
+        for entry in stored_deployments
     ]
     return render_page("deployments", who, rows=rows, find=find, next=cursor)
 
@@ -125,19 +127,24 @@ def deployments(
 def deployment(platform: PlatformDep, who: Caller, deployment: str) -> HTMLResponse:
     """Renders a deployment's rollout, actions and history."""
     with platform.catalog() as catalog:
-        stored = catalog.get("Deployment", deployment)
+        stored_deployment = catalog.get("Deployment", deployment)
         events = visible_events(who, history_of(catalog, "Deployment", deployment))
-    spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
+    spec, name = (
+        DeploymentSpec.model_validate(stored_deployment.resource.spec),
+        stored_deployment.resource.name,
+    )
     rollout = deployment_operations.rollout(platform, who, deployment)
-    versions = {each for each in (rollout["current"], rollout["candidate"]) if each is not None}
+    versions = {
+        version for version in (rollout["current"], rollout["candidate"]) if version is not None
+    }
     return render_page(
         "deployment",
         who,
         charts=build_deployment_charts(platform, name, spec, versions, events),
         **rollout,
-        health=unhealthy_deployments(platform, [stored.resource]).get(name),
+        health=unhealthy_deployments(platform, [stored_deployment.resource]).get(name),
         family=spec.family,
-        project=stored.resource.project,
+        project=stored_deployment.resource.project,
         orders=_ROLLOUT_ACTIONS,
         events=events[: -_MAX_EVENTS - 1 : -1],
     )
@@ -219,7 +226,7 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
         "feature",
         who,
         **{"statistics": None, "entity": None, **description},
-        measured={each["feature"]: each for each in statistics},
+        measured={feature_stats["feature"]: feature_stats for feature_stats in statistics},
         of=graph["of"],
         reasons=_dead_letter_reasons(platform, who, source["name"])
         if isinstance(source, dict)
@@ -228,12 +235,16 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
     )
 
 
-def _dead_letter_reasons(platform: Platform, who: Identity, source: str) -> list[DeadLetterReason]:
+def _dead_letter_reasons(
+    platform: Platform, identity: Identity, source: str
+) -> list[DeadLetterReason]:
     """Returns a source's dead letter reasons, if the caller has access to the source."""
     with platform.catalog() as catalog:
-        resources = [stored.resource for stored in catalog.list("Source")]
-    visible = [each.definition for each in resources if who.may(Role.VIEWER, each.project)]
-    for definition in visible:
+        resources = [entry.resource for entry in catalog.list("Source")]
+    visible_sources = [
+        resource.definition for resource in resources if identity.may(Role.VIEWER, resource.project)
+    ]
+    for definition in visible_sources:
         if isinstance(definition, Source) and definition.name == source:
             return dead_letters(platform, definition)
     return []
@@ -252,12 +263,15 @@ def runs(
 @routes.add("GET", "/automation", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def automation(platform: PlatformDep, who: Caller, after: str = "") -> HTMLResponse:
     """Renders the monitors, rules, schedules and experiments."""
-    stored, cursor = list_resource_page(
+    stored_resources, cursor = list_resource_page(
         platform, who, *_AUTOMATION_KINDS, limit=_PAGE_SIZE, after=after
     )
     rows = [
-        {**each, "said": [c["message"] for c in each["status"]["conditions"] if c["message"]]}
-        for each in map(to_resource_document, stored)
+        {
+            **document,
+            "said": [c["message"] for c in document["status"]["conditions"] if c["message"]],
+        }
+        for document in map(to_resource_document, stored_resources)
     ]
     return render_page("automation", who, rows=rows, next=cursor)
 
@@ -282,12 +296,12 @@ def prediction(
     Without an id, lists recent requests to ``model``, which defaults to the busiest model.
     """
     if not id:
-        models = _busiest_families(platform, who)
-        model = model or next(iter(models), "")
+        families = _busiest_families(platform, who)
+        model = model or next(iter(families), "")
         if model:
             require_visible(who, platform, {"family": model})
         rows = monitoring_routes.latest_predictions(platform, model, _PAGE_SIZE) if model else []
-        return render_page("prediction", who, id="", models=models, model=model, rows=rows)
+        return render_page("prediction", who, id="", models=families, model=model, rows=rows)
     id, record, explanation, problem, explain_error = id.strip(), None, None, "", ""
     try:
         record = monitoring_routes.prediction_record(platform, who, id, recompute) if id else None
@@ -317,49 +331,56 @@ def script() -> FileResponse:
     return FileResponse(TEMPLATE_DIR / "live.js", media_type="text/javascript")
 
 
-def _busiest_families(platform: Platform, who: Identity) -> list[str]:
+def _busiest_families(platform: Platform, identity: Identity) -> list[str]:
     """Returns the caller's visible model families, by descending traffic in the last hour."""
     counts = SloLedger(platform.home.levels).recent_counts(RECENT_WINDOW, platform.clock.now())
-    projects, requests = projects_by_family(platform), Counter[str]()
+    projects, request_counts = projects_by_family(platform), Counter[str]()
     with platform.catalog() as catalog:
         for resource in catalog.resources("Deployment"):
             family, name = (
                 resource.spec["family"],
                 resource.spec.get("model") or resource.spec["family"],
             )
-            if who.may(Role.VIEWER, projects.get(family, EVERYWHERE)):
-                requests[family] += counts[name].requests if name in counts else 0
-    return [family for family, _ in requests.most_common(_MAX_MODELS)]
+            if identity.may(Role.VIEWER, projects.get(family, EVERYWHERE)):
+                request_counts[family] += counts[name].requests if name in counts else 0
+    return [family for family, _ in request_counts.most_common(_MAX_MODELS)]
 
 
 def _traffic_charts(request: Request, clock: Clock) -> list[Chart]:
     """Builds the charts of recent traffic across the platform."""
-    recent: RecentMetrics = request.app.state.metrics
+    recent_metrics: RecentMetrics = request.app.state.metrics
     now = clock.now()
-    requests = merge_lines(
-        recent.lines("tondo_requests_total", now), lambda labels: f"{labels[-1][:1]}xx"
+    request_lines = merge_lines(
+        recent_metrics.lines("tondo_requests_total", now), lambda labels: f"{labels[-1][:1]}xx"
     )
-    degraded = merge_lines(
-        recent.lines("tondo_degraded_total", now), lambda labels: f"level {labels[0]}"
+    degraded_lines = merge_lines(
+        recent_metrics.lines("tondo_degraded_total", now), lambda labels: f"level {labels[0]}"
     )
     charts = [
-        time_chart("Requests, by status", "per second", requests),
-        time_chart("Latency", "ms", recent.lines("tondo_request_latency_ms", now)),
-        time_chart("Degraded responses", "per second", degraded),
-        time_chart("Features read", "per second", recent.lines("tondo_feature_states_total", now)),
+        time_chart("Requests, by status", "per second", request_lines),
+        time_chart("Latency", "ms", recent_metrics.lines("tondo_request_latency_ms", now)),
+        time_chart("Degraded responses", "per second", degraded_lines),
+        time_chart(
+            "Features read", "per second", recent_metrics.lines("tondo_feature_states_total", now)
+        ),
     ]
     return [chart for chart in charts if chart is not None][:_MAX_CHARTS]
 
 
-def _visible_changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
+def _visible_changes(platform: Platform, identity: Identity, limit: int) -> list[ProjectAuditEntry]:
     """Returns the recent changes that the caller may view.
 
     Access depends on the project that owned the resource when it was changed.
     """
-    project_of, can_view_all = subject_project_lookup(platform), who.may(Role.VIEWER, EVERYWHERE)
+    lookup_project, can_view_all = (
+        subject_project_lookup(platform),
+        identity.may(Role.VIEWER, EVERYWHERE),
+    )
 
     def can_view(row: ProjectAuditEntry) -> bool:
-        return can_view_all or who.may(Role.VIEWER, row["project"] or project_of(row["subject"]))
+        return can_view_all or identity.may(
+            Role.VIEWER, row["project"] or lookup_project(row["subject"])
+        )
 
     return latest_changes(platform, limit, can_view)
 
@@ -369,10 +390,10 @@ def _urgency_key(slo_row: ModelServiceLevels) -> tuple[bool, float, int]:
 
     Deployments with too little traffic to compute a budget sort last.
     """
-    budget_left = slo_row.budget_left
+    remaining_budget = slo_row.budget_left
     return (
         slo_row.health.state not in ("down", "failing"),
-        2.0 if budget_left is None else budget_left,
+        2.0 if remaining_budget is None else remaining_budget,
         slo_row.promised.tier,
     )
 

@@ -31,7 +31,9 @@ _PARENT_PAGES = {"home": "", "lineage": "features", "monitor": "drift", "proof":
 """The menu item to highlight for templates whose names don't match a page."""
 
 
-def render_page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> HTMLResponse:
+def render_page(
+    name: str, identity: Identity | None, status: int = 200, /, **data: Any
+) -> HTMLResponse:
     """Renders a console page. Templates can call ``may(role, project)`` to check permissions."""
     paths = {path for group in _PAGES.values() for path in group}
     context = {
@@ -39,8 +41,10 @@ def render_page(name: str, who: Identity | None, status: int = 200, /, **data: A
         "pages": _PAGES,
         "active": _PARENT_PAGES.get(name, name if name in paths else f"{name}s"),
         "is_live": name not in ("lineage", "prediction", "problem", "proof"),
-        "who": None if who is None else who.name,
-        "may": lambda role, project: who is not None and who.may(Role[role.upper()], project),
+        "who": None if identity is None else identity.name,
+        "may": lambda role, project: (
+            identity is not None and identity.may(Role[role.upper()], project)
+        ),
         **data,
     }
     html = template(TEMPLATE_DIR / f"{name}.html").render(context)

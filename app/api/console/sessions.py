@@ -54,15 +54,17 @@ class SessionStore:
         with self._lock:
             self._sessions.pop(session, None)
 
-    def authorization(self, session: str) -> str:
+    def authorization(self, session_id: str) -> str:
         """Returns a session's Authorization header, or "" if the session is not open."""
-        entry = self._sessions.get(session)
+        entry = self._sessions.get(session_id)
         return entry.authorization if entry and self._clock.now() < entry.until else ""
 
     def _add(self, entries: dict[str, _Credential], authorization: str, ttl: int) -> str:
         token, now = secrets.token_urlsafe(32), self._clock.now()
         with self._lock:
-            for expired_token in [key for key, each in entries.items() if each.until <= now]:
+            for expired_token in [
+                key for key, credential in entries.items() if credential.until <= now
+            ]:
                 del entries[expired_token]
             while len(entries) >= _MAX_SESSIONS:
                 del entries[next(iter(entries))]
@@ -75,10 +77,12 @@ def check_same_origin(method: str, headers: Mapping[str, str]) -> None:
 
     Requests without origin headers are allowed, because only non-browser clients omit them.
     """
-    site, origin = headers.get("sec-fetch-site"), headers.get("origin")
+    fetch_site, origin = headers.get("sec-fetch-site"), headers.get("origin")
     # Prefer Sec-Fetch-Site, because a proxy may rewrite the Host header.
     is_same_origin = (
-        site == "same-origin" if site else urlsplit(origin or "").netloc == headers.get("host")
+        fetch_site == "same-origin"
+        if fetch_site
+        else urlsplit(origin or "").netloc == headers.get("host")
     )
-    if method not in ("GET", "HEAD") and (site or origin is not None) and not is_same_origin:
+    if method not in ("GET", "HEAD") and (fetch_site or origin is not None) and not is_same_origin:
         raise Forbidden("cross-site requests are not allowed", "Send the request from the console.")

@@ -53,24 +53,26 @@ def describe_write(
     project: str, method: str, path: str, fields: Mapping[str, Any]
 ) -> tuple[str, str, str, str]:
     """Returns the kind, name (``PROJECT/NOUN/NAME``), action and details to audit for a write."""
-    route = _ROUTE.fullmatch(path)
-    area, rest = (route["area"], route["rest"]) if route else ("server", "")
+    route_match = _ROUTE.fullmatch(path)
+    area, subpath = (route_match["area"], route_match["rest"]) if route_match else ("server", "")
     fields, verb = dict(fields), "delete" if method == "DELETE" else "set"
     if area in _NAMED_BY_PATH:
-        name, is_tag, key = rest.removeprefix("artifacts/"), "", ""
+        name, is_tag, key = subpath.removeprefix("artifacts/"), "", ""
         if area == "logged-models":
-            name, is_tag, key = rest.partition("/tags/")
+            name, is_tag, key = subpath.partition("/tags/")
         action, fields = f"{verb} tag" if is_tag else verb, {"key": key}
     else:
         id_fields = {"runs": "run_id", "experiments": "experiment_id"}
         name = str(fields.pop(id_fields.get(area, "name"), "") or fields.get("name", ""))
-        action = f"{verb} alias" if rest == "alias" else rest.replace("-", " ")
+        action = f"{verb} alias" if subpath == "alias" else subpath.replace("-", " ")
     if alias := fields.get("alias"):
         name = f"{name}@{alias}"
     elif area == "model-versions":
         name = f"{name}:{fields.pop('version')}" if "version" in fields else name
         action = "register version" if action == "create" else action
-    details = ", ".join(f"{each}={fields[each]}" for each in _AUDITED_FIELDS if fields.get(each))
+    details = ", ".join(
+        f"{field}={fields[field]}" for field in _AUDITED_FIELDS if fields.get(field)
+    )
     return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, details
 
 

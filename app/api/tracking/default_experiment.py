@@ -23,7 +23,7 @@ _ARTIFACTS_PATH = "/api/2.0/mlflow-artifacts"
 
 
 async def with_default_experiment(
-    scope: Scope, receive: Receive, default_id: Callable[[], Awaitable[str]]
+    scope: Scope, receive: Receive, get_default_id: Callable[[], Awaitable[str]]
 ) -> tuple[Scope, Receive]:
     """Rewrites experiment id 0 in a request to the workspace's default experiment."""
     if scope["path"].startswith(_ARTIFACTS_PATH):  # streamed uploads have no experiment id
@@ -32,20 +32,20 @@ async def with_default_experiment(
     body = await Request(scope, receive).body()
     fields = parse_json_object(body)
     if _has_zero_id(fields):
-        body = orjson.dumps(_replace_zero_ids(fields, await default_id()))
+        body = orjson.dumps(_replace_zero_ids(fields, await get_default_id()))
         headers = [pair for pair in scope["headers"] if pair[0] != b"content-length"]
         scope = {**scope, "headers": [*headers, (b"content-length", b"%d" % len(body))]}
     if any(_has_zero_id({name: value}) for name, value in query):
-        experiment_id = await default_id()
+        experiment_id = await get_default_id()
         query = [
             (name, _replace_zero_ids({name: value}, experiment_id)[name]) for name, value in query
         ]
         scope = {**scope, "query_string": urlencode(query).encode()}
 
-    async def replay() -> Message:
+    async def replay_body() -> Message:
         return {"type": "http.request", "body": body, "more_body": False}
 
-    return scope, replay
+    return scope, replay_body
 
 
 def _has_zero_id(fields: dict[str, Any]) -> bool:

@@ -76,26 +76,32 @@ class Tracking:
             await self._mlflow(scope, receive, send)
             return
         path, headers = scope["path"].removeprefix(PREFIX), Headers(scope=scope)
-        who, is_write = None, not is_read_request(scope["method"], path)
+        identity, is_write = None, not is_read_request(scope["method"], path)
         try:
-            who = await run_in_threadpool(self._authenticate, headers)
-            project = _resolve_project(who, headers.get(_WORKSPACE_HEADER, ""))
+            identity = await run_in_threadpool(self._authenticate, headers)
+            project = _resolve_project(identity, headers.get(_WORKSPACE_HEADER, ""))
             if _SUPPORTED_ROUTES.fullmatch(path) is None:
                 raise NotFound(
                     f"MLflow endpoint {path} is not supported", "Use a standalone MLflow server."
                 )
-            require_role(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
+            require_role(
+                identity, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE
+            )
         except TondoError as error:
             if (is_denied := is_denial(error)) or is_write:
                 authorization = headers.get("authorization", "")
-                actor = who.name if who else self._refusals.unauthenticated_actor(authorization)
+                actor = (
+                    identity.name
+                    if identity
+                    else self._refusals.unauthenticated_actor(authorization)
+                )
                 summary = f"{scope['method']}: {status_of(error)[1]}"
                 self._refusals.add(
                     Refusal(actor, MLFLOW, scope["path"], summary, error.what, is_denied)
                 )
             await _error_response(error)(scope, receive, send)
             return
-        caller.set(who)
+        caller.set(identity)
         workspace = await self._ensure_workspace(project)
         mlflow_scope: Scope = {
             **scope,
@@ -104,12 +110,14 @@ class Tracking:
             "headers": _forward_headers(scope, workspace),
         }
         if project:
-            default_id = partial(self._default_experiment, project)
-            mlflow_scope, receive = await with_default_experiment(mlflow_scope, receive, default_id)
+            get_default_id = partial(self._default_experiment, project)
+            mlflow_scope, receive = await with_default_experiment(
+                mlflow_scope, receive, get_default_id
+            )
         if not is_write:
             await self._mlflow(mlflow_scope, receive, send)
         elif is_logging_request(scope["method"], path):
-            await self._forward_logging(mlflow_scope, receive, send, project, who.name)
+            await self._forward_logging(mlflow_scope, receive, send, project, identity.name)
         else:
             await self._forward_write(mlflow_scope, receive, send, project)
 
@@ -142,14 +150,18 @@ class Tracking:
 
     async def _default_experiment(self, project: str) -> str:
         """Returns the id of a project's default experiment, creating it on first use."""
-        find = partial(self._get, project, "experiments/get-by-name", experiment_name=NAME)
-        if "experiment" not in (response := await find()):
+        find_experiment = partial(
+            self._get, project, "experiments/get-by-name", experiment_name=NAME
+        )
+        if "experiment" not in (response := await find_experiment()):
             path, headers = (
                 "/api/2.0/mlflow/experiments/create",
                 {_WORKSPACE_HEADER: workspace_of(project)},
             )
             await self._request("POST", path, json={"name": NAME}, headers=headers)
-            response = await find()  # also works if a concurrent request created it first
+            response = (
+                await find_experiment()
+            )  # also works if a concurrent request created it first
         return str(response.get("experiment", {}).get("experiment_id", 0))
 
     async def _forward_write(
@@ -159,14 +171,14 @@ class Tracking:
         request = Request(scope, receive)
         body = await request.body()
         fields = {**request.query_params, **parse_json_object(body)}
-        entry = describe_write(project, scope["method"], scope["path"], fields)
+        audit_fields = describe_write(project, scope["method"], scope["path"], fields)
 
-        async def replay() -> Message:
+        async def replay_body() -> Message:
             return {"type": "http.request", "body": body, "more_body": False}
 
         def audit_and_forward() -> list[Message]:  # in a thread, so it survives a disconnect
-            with audit_attempt(self._platform, *entry) as attempt:
-                messages = from_thread.run(self._forward, scope, replay)
+            with audit_attempt(self._platform, *audit_fields) as attempt:
+                messages = from_thread.run(self._forward, scope, replay_body)
                 record_response(attempt, scope["path"], messages[0]["status"], _join_body(messages))
             return messages
 
@@ -191,9 +203,9 @@ class Tracking:
             )
             self._refusals.add(failure)
         elif scope["path"] == _UPDATE_RUN_PATH and status == 200:
-            info = orjson.loads(_join_body(messages))["run_info"]
-            if info["status"] in _TERMINAL_STATUSES:
-                await self._record_finished_run(info["run_id"], project)
+            run_info = orjson.loads(_join_body(messages))["run_info"]
+            if run_info["status"] in _TERMINAL_STATUSES:
+                await self._record_finished_run(run_info["run_id"], project)
         for message in messages:
             await send(message)
 
@@ -219,21 +231,21 @@ class Tracking:
             "GET", f"/api/2.0/mlflow/{endpoint}", params=params, headers=headers
         )
 
-    async def _request(self, method: str, path: str, **request: Any) -> dict[str, Any]:
+    async def _request(self, method: str, path: str, **request_options: Any) -> dict[str, Any]:
         """Sends an internal request to MLflow and returns the JSON response."""
         transport = httpx.ASGITransport(app=self._mlflow)
         async with httpx.AsyncClient(transport=transport, base_url="http://mlflow") as client:
-            response = await client.request(method, path, **request)
+            response = await client.request(method, path, **request_options)
         data: dict[str, Any] = orjson.loads(response.content or b"{}")
         return data
 
 
-def _resolve_project(who: Identity, requested_project: str) -> str:
+def _resolve_project(identity: Identity, requested_project: str) -> str:
     """Returns the requested project, defaulting to the caller's only project.
 
     Raises BadInput if no project was requested and the caller belongs to several.
     """
-    projects = sorted(project for project in who.roles if project != EVERYWHERE)
+    projects = sorted(project for project in identity.roles if project != EVERYWHERE)
     if requested_project or not projects:
         return requested_project
     if len(projects) > 1:
@@ -245,7 +257,7 @@ def _resolve_project(who: Identity, requested_project: str) -> str:
 
 
 def _join_body(messages: Iterable[Message]) -> bytes:
-    return b"".join(each.get("body", b"") for each in messages)
+    return b"".join(message.get("body", b"") for message in messages)
 
 
 def _forward_headers(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:

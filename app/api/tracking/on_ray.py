@@ -36,9 +36,11 @@ class TrackingReplica:
     def __init__(self, home: str) -> None:
         listen_on_own_address()
         platform = open_primary_platform(home)
-        mlflow = open_server(platform.home.tracking)
+        mlflow_app = open_server(platform.home.tracking)
         on_run_end = partial(record_finished_run, platform)
-        self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), on_run_end)
+        self._app = Tracking(
+            mlflow_app, platform, Callers(platform), Refusals(platform), on_run_end
+        )
 
     def __serve_build_asgi_app__(self) -> object:
         """Returns the ASGI application for Ray Serve to mount."""
@@ -65,15 +67,15 @@ def deploy(home: str, timeout_s: float = math.inf) -> None:
         await_proxies()
 
 
-def await_running(application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
+def await_running(get_application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
     """Polls a Serve application until its status is RUNNING.
 
     Raises RuntimeError if the deployment fails or times out.
     """
     deadline = time.monotonic() + timeout_s
-    while (details := application()).get("status") != "RUNNING":
+    while (details := get_application()).get("status") != "RUNNING":
         if details.get("status") == "DEPLOY_FAILED":
-            messages = [each["message"] for each in details["deployments"].values()]
+            messages = [deployment["message"] for deployment in details["deployments"].values()]
             raise RuntimeError(" ".join(messages) or details["message"])
         if time.monotonic() >= deadline:
             raise RuntimeError(f"the MLflow application did not start within {timeout_s:g} s")

@@ -22,20 +22,20 @@ def record_finished_run(
     platform: Platform, project: str, run: Mapping[str, Any], experiment: str
 ) -> None:
     """Records a finished MLflow run under its id and experiment name."""
-    info, data = run["info"], run.get("data", {})
+    run_info, data = run["info"], run.get("data", {})
     detail = {
         "by": whoami(),
-        "began": int(info["start_time"]) * MILLISECOND,
+        "began": int(run_info["start_time"]) * MILLISECOND,
         "metrics": {m["key"]: _finite_or_none(m["value"]) for m in data.get("metrics", ())},
         "parameters": _entries_to_dict(data.get("params", ())),
     }
-    ended_at = int(info.get("end_time") or info["start_time"]) * MILLISECOND
-    status = run_status(_PHASES[info["status"]], info.get("run_name", ""), ended_at, detail)
+    ended_at = int(run_info.get("end_time") or run_info["start_time"]) * MILLISECOND
+    status = run_status(_PHASES[run_info["status"]], run_info.get("run_name", ""), ended_at, detail)
     try:
-        with control(platform, "mlflow") as commands:
-            record_run(commands, info["run_id"], {"model": experiment}, status, project)
+        with control(platform, "mlflow") as control_plane:
+            record_run(control_plane, run_info["run_id"], {"model": experiment}, status, project)
     except TondoError as error:  # MLflow has stored the run, so don't fail the request
-        _log.error("failed to record MLflow run %s: %s", info["run_id"], error)
+        _log.error("failed to record MLflow run %s: %s", run_info["run_id"], error)
 
 
 def _finite_or_none(value: float | str) -> float | None:
@@ -44,4 +44,4 @@ def _finite_or_none(value: float | str) -> float | None:
 
 
 def _entries_to_dict(entries: Iterable[Mapping[str, str]]) -> dict[str, str]:
-    return {each["key"]: each["value"] for each in entries}
+    return {entry["key"]: entry["value"] for entry in entries}

@@ -23,13 +23,13 @@ def open_server(folder: Path) -> App:
     from mlflow.server.handlers import initialize_backend_stores
 
     folder.mkdir(parents=True, exist_ok=True)
-    database = f"sqlite:///{folder.absolute() / 'mlflow.db'}"
+    database_url = f"sqlite:///{folder.absolute() / 'mlflow.db'}"
     os.environ |= {
-        constants.BACKEND_STORE_URI_ENV_VAR: database,
+        constants.BACKEND_STORE_URI_ENV_VAR: database_url,
         constants.ARTIFACT_ROOT_ENV_VAR: "mlflow-artifacts:/",
         constants.ARTIFACTS_DESTINATION_ENV_VAR: str(folder.absolute() / "artifacts"),
         constants.SERVE_ARTIFACTS_ENV_VAR: "true",
     }
-    initialize_backend_stores(database, database, "mlflow-artifacts:/")
+    initialize_backend_stores(database_url, database_url, "mlflow-artifacts:/")
     asgi_app: App = WSGIMiddleware(app)
     return asgi_app

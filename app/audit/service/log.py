@@ -63,14 +63,14 @@ ReadEntries = Callable[..., Sequence[Event | AuditEntry]]
 
 
 def changes(
-    platform: Platform, of: str = "", actor: str = "", since: str = ""
+    platform: Platform, target: str = "", actor: str = "", since: str = ""
 ) -> list[AuditLogEntry]:
     """Returns changes and attempted changes, each with its ``outcome``, oldest first.
 
-    ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
+    ``target`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
     ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
-    subject, start = _normalize_subject(of), _parse_since(since, platform.clock.now())
+    subject, start = _normalize_subject(target), _parse_since(since, platform.clock.now())
     prefixes = tuple(f"{subject}{separator}" for separator in "/:@")  # Kind/, family: or family@
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = attribute_to_trainers(catalog, cast(Audit, gallery).entries())
@@ -82,9 +82,9 @@ def changes(
     attempts = map(change_row, merge_attempts(recorded_changes(platform)))
     rows = sorted([*event_rows, *map(entry_row, entries), *attempts], key=itemgetter(0))
     return [
-        {"at": format_time(at), **row}
-        for at, row in rows
-        if at >= start
+        {"at": format_time(timestamp), **row}
+        for timestamp, row in rows
+        if timestamp >= start
         and actor in ("", row["actor"])
         and (subject in ("", row["subject"]) or row["subject"].startswith(prefixes))
     ]
@@ -103,7 +103,9 @@ def _normalize_subject(text: str) -> str:
     """Normalizes the kind in a subject filter to the catalog's spelling."""
     kind, slash, name = text.partition("/")
     if matches := [
-        each for each in _AUDIT_ONLY_KINDS if kind.lower().removesuffix("s") == each.lower()
+        audit_kind
+        for audit_kind in _AUDIT_ONLY_KINDS
+        if kind.lower().removesuffix("s") == audit_kind.lower()
     ]:
         return f"{matches[0]}{slash}{name}"
     try:
@@ -131,8 +133,8 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
     checks = {"catalog": _check_catalog, "models": _check_model_registry}
     if platform.home.changes.exists():
         checks["other changes"] = _check_change_log
-    for log, check in checks.items():
-        row: AuditLogVerification = {"log": log, "entries": None, "since": None, "problem": ""}
+    for log_name, check in checks.items():
+        row: AuditLogVerification = {"log": log_name, "entries": None, "since": None, "problem": ""}
         try:
             row["entries"], row["since"] = check(platform)
         except DamagedData as error:
@@ -191,29 +193,31 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
     if limit < 1:
         raise BadInput(f"limit must be at least 1, got {limit}")
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        audit = cast(Audit, gallery)
-        cursors = _parse_token(platform.home, catalog, audit, token)
+        registry_log = cast(Audit, gallery)
+        cursors = _parse_token(platform.home, catalog, registry_log, token)
         catalog_cursor, registry_cursor, change_log_cursor = cursors
         flush_audit_log(platform)
         lines = list(islice(lines_after(platform.home, change_log_cursor.position), limit))
         entries = attribute_to_trainers(
-            catalog, audit.entries(after=registry_cursor.position, limit=limit)
+            catalog, registry_log.entries(after=registry_cursor.position, limit=limit)
         )
-        last = entries[-1].position if entries else registry_cursor.position
+        last_position = entries[-1].position if entries else registry_cursor.position
         events = catalog.events(after=catalog_cursor.position, limit=limit)
         # Defer events newer than the first unread registry entry, so the feed stays in order.
-        unread = audit.entries(after=last, limit=1)
-    ready_events = takewhile(lambda event: not unread or event.at < unread[0].at, events)
+        unread_entries = registry_log.entries(after=last_position, limit=1)
+    ready_events = takewhile(
+        lambda event: not unread_entries or event.at < unread_entries[0].at, events
+    )
     logs = (
         ((0, _Cursor(e.position, e.at), *event_row(e)) for e in ready_events),
         ((1, _Cursor(e.position, e.at), *entry_row(e)) for e in entries),
         ((2, _line_cursor(end, digest), *change_row(change)) for end, digest, change in lines),
     )
     changes: list[WatchedChange] = []
-    for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
-        cursors[log] = position
+    for log_index, position, timestamp, row in islice(merge(*logs, key=itemgetter(2)), limit):
+        cursors[log_index] = position
         if row["action"] not in (SEAL, CHECKPOINT_ACTION):
-            changes.append({"token": _format_token(cursors), "at": format_time(at), **row})
+            changes.append({"token": _format_token(cursors), "at": format_time(timestamp), **row})
     return {"changes": changes, "next": _format_token(cursors)}
 
 
@@ -222,9 +226,9 @@ def _format_token(cursors: Sequence[_Cursor]) -> str:
 
 
 def latest_changes(
-    platform: Platform, limit: int, is_shown: Callable[[ProjectAuditEntry], bool]
+    platform: Platform, limit: int, predicate: Callable[[ProjectAuditEntry], bool]
 ) -> list[ProjectAuditEntry]:
-    """Returns the latest changes by users and rules that match ``is_shown``, newest first.
+    """Returns the latest changes by users and rules that match ``predicate``, newest first.
 
     Each entry includes its resource's ``project`` at the time, or "" if that was not recorded.
     """
@@ -234,11 +238,11 @@ def latest_changes(
         if change.kind == KEY_KIND
     ]
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        audit, depth = cast(Audit, gallery), 2 * limit
+        registry_log, scan_depth = cast(Audit, gallery), 2 * limit
         while True:
-            events = catalog.events(after=max(0, catalog.position() - depth))
+            events = catalog.events(after=max(0, catalog.position() - scan_depth))
             entries = attribute_to_trainers(
-                catalog, audit.entries(after=max(0, audit.position() - depth))
+                catalog, registry_log.entries(after=max(0, registry_log.position() - scan_depth))
             )
             outcomes = latest_outcomes(events, catalog.list("Rule"))
             changes = [
@@ -249,16 +253,20 @@ def latest_changes(
             changes += [(*change_row(change), "") for change in key_changes]
             changes.sort(key=itemgetter(0), reverse=True)
             # Results are complete only back to the oldest entry read from each partial log.
-            starts = [events[0].at] if events and catalog.position() > depth else []
-            starts += [entries[0].at] if entries and audit.position() > depth else []
-            since = max(starts, default=0) if depth <= _MAX_SCAN_ENTRIES else 0
-            rows: Iterator[ProjectAuditEntry] = (
-                {"at": format_time(at), **r, "project": p} for at, r, p in changes if at >= since
+            start_times = [events[0].at] if events and catalog.position() > scan_depth else []
+            start_times += (
+                [entries[0].at] if entries and registry_log.position() > scan_depth else []
             )
-            matches = list(islice(filter(is_shown, rows), limit))
+            since = max(start_times, default=0) if scan_depth <= _MAX_SCAN_ENTRIES else 0
+            rows: Iterator[ProjectAuditEntry] = (
+                {"at": format_time(timestamp), **row, "project": project}
+                for timestamp, row, project in changes
+                if timestamp >= since
+            )
+            matches = list(islice(filter(predicate, rows), limit))
             if len(matches) == limit or not since:
                 return matches
-            depth *= 10
+            scan_depth *= 10
 
 
 def _recent_changes(home: Home) -> Iterator[AuditChange]:
@@ -277,36 +285,39 @@ def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
         token = page["next"]
 
 
-def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Cursor]:
+def _parse_token(home: Home, catalog: Catalog, registry_log: Audit, token: str) -> list[_Cursor]:
     """Parses a token into cursors for the catalog, the model registry and the change log."""
     if token == START:
         return [_Cursor(), _Cursor(), _Cursor()]
     if token == NOW:
-        ends = (
+        end_cursors = (
             _cursor_at(catalog.events, catalog.position()),
-            _cursor_at(audit.entries, audit.position()),
+            _cursor_at(registry_log.entries, registry_log.position()),
         )
-        return [ends[0] or _Cursor(), ends[1] or _Cursor(), _last_line_cursor(home)]
-    parts = _TOKEN.fullmatch(token)
-    if parts is None:
+        return [end_cursors[0] or _Cursor(), end_cursors[1] or _Cursor(), _last_line_cursor(home)]
+    token_match = _TOKEN.fullmatch(token)
+    if token_match is None:
         raise BadInput(
             f"{token!r} is not a valid resume token",
             f"Pass the token of an earlier change, or {START} or {NOW}.",
         )
     catalog_cursor, registry_cursor = (
-        _Cursor(int(parts[1]), int(parts[2])),
-        _Cursor(int(parts[3]), int(parts[4])),
+        _Cursor(int(token_match[1]), int(token_match[2])),
+        _Cursor(int(token_match[3]), int(token_match[4])),
     )
-    actual = (
+    actual_cursors = (
         _cursor_at(catalog.events, catalog_cursor.position),
-        _cursor_at(audit.entries, registry_cursor.position),
+        _cursor_at(registry_log.entries, registry_cursor.position),
     )
     change_log_cursor = (
-        _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _last_line_cursor(home)
+        _Cursor(int(token_match[5]), int(token_match[6]))
+        if token_match[5]
+        else _last_line_cursor(home)
     )
-    if (catalog_cursor, registry_cursor) != actual or change_log_cursor != _last_line_cursor(
-        home, change_log_cursor.position
-    ):
+    if (
+        catalog_cursor,
+        registry_cursor,
+    ) != actual_cursors or change_log_cursor != _last_line_cursor(home, change_log_cursor.position):
         raise Conflict(
             "the resume token is from another installation or refers to deleted entries",
             f"Reload the current state and continue with the token {NOW}, or replay from {START}.",
@@ -330,9 +341,9 @@ def _line_cursor(end: int, digest: str) -> _Cursor:
     return _Cursor(end, int(digest[:_HASH_DIGITS], 16))
 
 
-def _cursor_at(read: ReadEntries, position: int) -> _Cursor | None:
+def _cursor_at(read_entries: ReadEntries, position: int) -> _Cursor | None:
     """Returns the cursor for a log position, or None if there is no entry there."""
     if position == 0:
         return _Cursor()
-    entries = read(after=position - 1, limit=1)
+    entries = read_entries(after=position - 1, limit=1)
     return _Cursor(entries[0].position, entries[0].at) if entries else None

@@ -25,25 +25,25 @@ def checkpoint_audit_logs(platform: Platform) -> None:
         name: _read_checkpoint(platform.home.root / name)
         for name in _audit_log_paths(platform.home)
     }
-    note = {
+    event_data = {
         "kind": PLATFORM,
         "name": _RECORDS,
         "action": CHECKPOINT_ACTION,
         "what": orjson.dumps(checkpoints).decode(),
     }
-    with control(platform, "tondo up") as commands:
-        commands.ask("note", note)
+    with control(platform, "tondo up") as control_plane:
+        control_plane.ask("note", event_data)
 
 
 def find_truncated_logs(platform: Platform) -> Iterator[str]:
     """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
-        marks = [
+        checkpoint_events = [
             event
             for event in catalog.events(PLATFORM, _RECORDS)
             if event.action == CHECKPOINT_ACTION
         ]
-    checkpoints = orjson.loads(marks[-1].data["order"]) if marks else {}
+    checkpoints = orjson.loads(checkpoint_events[-1].data["order"]) if checkpoint_events else {}
     for name, (end, digest) in checkpoints.items():
         path = platform.home.root / name
         if not path.exists() or _read_checkpoint(path, end) != (end, digest):

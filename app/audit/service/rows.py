@@ -39,25 +39,25 @@ def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
 
     Pass ``outcome`` if a later event determined the outcome.
     """
-    what = event.data.get("order", f"generation {event.generation}")
+    summary = event.data.get("order", f"generation {event.generation}")
     if event.action == PHASE:
-        what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
+        summary = f"{event.data['from'] or 'none'} -> {event.data['to']}"
     subject, reason = f"{event.kind}/{event.name}", event.data.get("reason", "")
     outcome = outcome or _outcome_of(event)
-    return event.at, _build_row(event.actor, event.action, subject, what, reason, outcome)
+    return event.at, _build_row(event.actor, event.action, subject, summary, reason, outcome)
 
 
 def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
     """Converts a model registry entry to a (timestamp in UTC µs, audit row) pair."""
     data, subject = entry.data, entry.subject
-    what = f"run {data['run']}" if data.get("run") else ""
+    summary = f"run {data['run']}" if data.get("run") else ""
     if "alias" in data:
         subject = f"{subject}@{data['alias']}"
-        what = f"version {data['from'] or 'none'} -> {data['to'] or 'none'}"
+        summary = f"version {data['from'] or 'none'} -> {data['to'] or 'none'}"
     elif "labels" in data:
-        what = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
+        summary = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
     return entry.at, _build_row(
-        entry.actor, entry.action, subject, what, data.get("reason", ""), DONE
+        entry.actor, entry.action, subject, summary, data.get("reason", ""), DONE
     )
 
 
@@ -67,13 +67,13 @@ def attribute_to_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> li
     The registry records the model's declared owner, who may not have been involved.
     """
 
-    def set_actor(entry: AuditEntry) -> AuditEntry:
+    def with_trainer_as_actor(entry: AuditEntry) -> AuditEntry:
         run = catalog.find("Run", entry.data["run"]) if entry.data.get("run") else None
         is_same_model = run and run.resource.spec["model"] == entry.subject.partition(":")[0]
         actor = run.status.detail.get("by") if run and is_same_model else None
         return replace(entry, actor=actor) if actor else entry
 
-    return [set_actor(entry) for entry in entries]
+    return [with_trainer_as_actor(entry) for entry in entries]
 
 
 def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
@@ -83,8 +83,8 @@ def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
     needs_suffix = change.outcome in UNSUCCESSFUL and change.action != "refuse"
     action = change.action + FAILED_SUFFIX * needs_suffix
     count_text = f"{change.count:,} times" if change.count > 1 else ""
-    what = ", ".join(filter(None, (change.what, count_text)))
-    row = _build_row(change.actor, action, subject, what, change.reason, change.outcome)
+    summary = ", ".join(filter(None, (change.what, count_text)))
+    row = _build_row(change.actor, action, subject, summary, change.reason, change.outcome)
     return change.at, {**row, "count": change.count}
 
 
@@ -93,21 +93,21 @@ def latest_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) ->
 
     Each key is the position of the event that started the run or decision.
     """
-    outcomes, latest = dict[int, str](), dict[tuple[str, str], int]()
+    outcomes, latest_positions = dict[int, str](), dict[tuple[str, str], int]()
     for event in events:
         key = event.kind, event.name
         if event.kind == "Run" and event.action == "create":
-            latest[key] = event.position
-        elif event.kind == "Run" and event.action == PHASE and key in latest:
-            outcomes[latest[key]] = _outcome_of(event)
+            latest_positions[key] = event.position
+        elif event.kind == "Run" and event.action == PHASE and key in latest_positions:
+            outcomes[latest_positions[key]] = _outcome_of(event)
         elif event.kind == "Rule" and event.action == "order":
-            if event.data.get("order") == _RULE_FAILED and key in latest:
-                outcomes[latest[key]] = FAILED
-            latest[key] = event.position
+            if event.data.get("order") == _RULE_FAILED and key in latest_positions:
+                outcomes[latest_positions[key]] = FAILED
+            latest_positions[key] = event.position
     for rule in rules:
         state, key = rule_cursor(rule), ("Rule", rule.resource.name)
-        if state is not None and state.firing is not None and key in latest:
-            outcomes[latest[key]] = RUNNING  # the rule is retrying its latest decision
+        if state is not None and state.firing is not None and key in latest_positions:
+            outcomes[latest_positions[key]] = RUNNING  # the rule is retrying its latest decision
     return outcomes
 
 
@@ -116,15 +116,15 @@ def merge_attempts(changes: Iterable[AuditChange]) -> Iterator[AuditChange]:
 
     The legacy log format (version 1) wrote two lines for a failed attempt, which are merged.
     """
-    entries, latest = list[AuditChange](), dict[tuple[str, str, str, str], int]()
+    entries, latest_indexes = list[AuditChange](), dict[tuple[str, str, str, str], int]()
     for change in changes:
         if change.format == 1:
             action = change.action.removesuffix(FAILED_SUFFIX)
             key = change.actor, action, change.kind, change.name
             if action == change.action:
-                latest[key] = len(entries)
-            elif key in latest:
-                index = latest.pop(key)
+                latest_indexes[key] = len(entries)
+            elif key in latest_indexes:
+                index = latest_indexes.pop(key)
                 entries[index] = replace(entries[index], outcome=FAILED, reason=change.what)
                 continue
         entries.append(change)
@@ -136,9 +136,11 @@ def _upgrade_entry(change: AuditChange) -> AuditChange:
     if change.outcome != NOT_RECORDED:
         return change
     if change.kind == ACCESS:
-        what, _, times = change.what.removesuffix(" times").rpartition(", ")
-        if change.what.endswith(" times") and times.replace(",", "").isdecimal():
-            return replace(change, outcome=REFUSED, what=what, count=int(times.replace(",", "")))
+        summary, _, repeat_count = change.what.removesuffix(" times").rpartition(", ")
+        if change.what.endswith(" times") and repeat_count.replace(",", "").isdecimal():
+            return replace(
+                change, outcome=REFUSED, what=summary, count=int(repeat_count.replace(",", ""))
+            )
         return replace(change, outcome=REFUSED)
     if change.action.endswith(FAILED_SUFFIX):
         return change.as_failure()
@@ -157,13 +159,13 @@ def _outcome_of(event: Event) -> str:
 
 
 def _build_row(
-    actor: str, action: str, subject: str, what: str, reason: str, outcome: str
+    actor: str, action: str, subject: str, summary: str, reason: str, outcome: str
 ) -> AuditedAction:
     return {
         "actor": actor,
         "action": action,
         "subject": subject,
-        "what": what,
+        "what": summary,
         "reason": reason,
         "outcome": outcome,
         "count": 1,

@@ -26,58 +26,62 @@ _REQUEST_SUBJECT = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/
 
 
 def visible_entries(
-    platform: Platform, who: Identity, entries: list[AuditLogEntry]
+    platform: Platform, identity: Identity, entries: list[AuditLogEntry]
 ) -> list[AuditLogEntry]:
     """Filters audit entries to resources that belonged to the caller's projects when logged.
 
     Only owners see the entries for a project's keys. Operators see all entries.
     """
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if identity.may(Role.OPERATOR, EVERYWHERE):
         return entries
     with platform.catalog() as catalog:
         history = OwnershipHistory(catalog)
     # An earlier key with the same name may have been somebody else's.
-    keys = (key for key in platform.keys().list() if key.identity.name == who.name)
+    keys = (key for key in platform.keys().list() if key.identity.name == identity.name)
     key_created_at = next((key.created_at for key in keys), 0)
 
     def is_visible(entry: AuditLogEntry) -> bool:
-        at, subject = parse_time(entry["at"]), entry["subject"]
+        timestamp, subject = parse_time(entry["at"]), entry["subject"]
         if (
             subject.startswith(_ACTOR_VISIBLE_PREFIXES)
-            and entry["actor"] == who.name
-            and at >= key_created_at
+            and entry["actor"] == identity.name
+            and timestamp >= key_created_at
         ):
             return True
         if request := _REQUEST_SUBJECT.match(subject):
             # Only for the project's own keys, so that other key names are not revealed.
-            project = history.project_at(request[1], at)
-            is_own_key = entry["actor"].startswith(f"key:{project}/")
-            return bool(project) and is_own_key and who.may(Role.OWNER, project)
-        project = _project_of(history, subject, at)
+            project = history.project_at(request[1], timestamp)
+            is_project_key = entry["actor"].startswith(f"key:{project}/")
+            return bool(project) and is_project_key and identity.may(Role.OWNER, project)
+        project = _project_of(history, subject, timestamp)
         role = Role.OWNER if subject.startswith(f"{KEY_KIND}/") else Role.VIEWER
-        return bool(project) and who.may(role, project)
+        return bool(project) and identity.may(role, project)
 
-    return [redact_entry(who, entry) for entry in entries if is_visible(entry)]
+    return [redact_entry(identity, entry) for entry in entries if is_visible(entry)]
 
 
-def redact_entry(who: Identity, row: Entry) -> Entry:
+def redact_entry(identity: Identity, row: Entry) -> Entry:
     """Redacts an entry's error message, which may mention projects hidden from the caller."""
-    if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
+    if row["outcome"] not in UNSUCCESSFUL or identity.may(Role.VIEWER, EVERYWHERE):
         return row
-    redacted = copy(row)
-    redacted["reason"] = strip_suggestions(row["reason"]) if row["actor"] == who.name else ""
-    return redacted
+    redacted_row = copy(row)
+    redacted_row["reason"] = (
+        strip_suggestions(row["reason"]) if row["actor"] == identity.name else ""
+    )
+    return redacted_row
 
 
-def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:
+def _project_of(history: OwnershipHistory, subject: str, timestamp: int) -> str:
     kind, slash, name = subject.partition("/")
     if not slash:  # family:version or family@alias
-        return history.project_at(f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", at)
+        return history.project_at(
+            f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", timestamp
+        )
     if kind == MLFLOW:
         return name.partition("/")[0]
     if kind in (KEY_KIND, "Prompt"):  # both are named PROJECT/NAME
         return project_of_key(name)
-    project = history.project_at(subject, at)
+    project = history.project_at(subject, timestamp)
     if kind == "Run" and not project:
-        return history.project_at(f"ModelFamily/{family_of(name)}", at)
+        return history.project_at(f"ModelFamily/{family_of(name)}", timestamp)
     return project

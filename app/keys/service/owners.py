@@ -21,56 +21,62 @@ DEFAULT_PATTERNS = tuple(f"{kind}/*" for kind in KINDS)
 """The resource patterns for a project key that specifies neither patterns nor a role."""
 
 
-def stored_name(who: Identity, name: str, projects: Sequence[str] = ()) -> str:
+def stored_name(identity: Identity, name: str, projects: Sequence[str] = ()) -> str:
     """Returns the name under which a key is stored. Raises Forbidden or BadInput.
 
     For a project owner, this is ``PROJECT/NAME``. The project is taken from ``name`` or
     ``projects``, and defaults to the caller's current project.
     """
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if identity.may(Role.OPERATOR, EVERYWHERE):
         return name
-    candidates = {*projects, project_of_key(name)} - {""} or {default_project(who)}
-    for project in sorted(candidates - {""}):
-        require_role(who, Role.OWNER, project)
-    if len(candidates) > 1 or candidates <= {"", EVERYWHERE}:
+    candidate_projects = {*projects, project_of_key(name)} - {""} or {default_project(identity)}
+    for project in sorted(candidate_projects - {""}):
+        require_role(identity, Role.OWNER, project)
+    if len(candidate_projects) > 1 or candidate_projects <= {"", EVERYWHERE}:
         raise BadInput("a key must belong to exactly one project", "Name the key PROJECT/NAME.")
-    return f"{candidates.pop()}/{name.rpartition('/')[2]}"
+    return f"{candidate_projects.pop()}/{name.rpartition('/')[2]}"
 
 
-def default_project(who: Identity) -> str:
+def default_project(identity: Identity) -> str:
     """Returns the default project for an owner's keys, or "" if it is ambiguous."""
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if identity.may(Role.OPERATOR, EVERYWHERE):
         return ""
-    owned_projects = [name for name, role in who.roles.items() if role >= Role.OWNER]
-    return who.project or (
+    owned_projects = [name for name, role in identity.roles.items() if role >= Role.OWNER]
+    return identity.project or (
         owned_projects[0] if len(owned_projects) == 1 and owned_projects != [EVERYWHERE] else ""
     )
 
 
-def check_role(who: Identity, role: str) -> None:
+def check_role(identity: Identity, role: str) -> None:
     """Raises Forbidden if a caller who is not an operator requests an operator key."""
-    if role == Role.OPERATOR.word and not who.may(Role.OPERATOR, EVERYWHERE):
+    if role == Role.OPERATOR.word and not identity.may(Role.OPERATOR, EVERYWHERE):
         raise Forbidden(
             "only an operator can create a key with the operator role",
             "Choose viewer, developer or owner.",
         )
 
 
-def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
+def check_patterns(catalog: Catalog, project: str, patterns: Sequence[str]) -> None:
     """Raises NotFound if a key's access pattern matches no resource in the project.
 
     The result reveals nothing about other projects.
     """
     resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
-    in_project = [each for each in resources if each.project == project]
+    project_resources = [resource for resource in resources if resource.project == project]
     # A key can be created for a model that is not deployed yet.
-    families = (f"models/{each.name}" for each in in_project if each.kind == "ModelFamily")
-    subjects = {*projects_by_subject(in_project), *families}
-    for pattern in only:
+    family_subjects = (
+        f"models/{resource.name}"
+        for resource in project_resources
+        if resource.kind == "ModelFamily"
+    )
+    subjects = {*projects_by_subject(project_resources), *family_subjects}
+    for pattern in patterns:
         kind = pattern.partition("/")[0]
         if kind in KINDS and not any(
-            matches_project_scope(project, each, (pattern,)) for each in subjects
+            matches_project_scope(project, resource, (pattern,)) for resource in subjects
         ):
-            names = ", ".join(sorted(each for each in subjects if each.startswith(f"{kind}/"))[:10])
+            names = ", ".join(
+                sorted(resource for resource in subjects if resource.startswith(f"{kind}/"))[:10]
+            )
             hint = f"Choose from {names}." if names else f"Apply the project's {kind} first."
             raise NotFound(f"no resource in project {project} matches pattern {pattern!r}", hint)
