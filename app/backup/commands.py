@@ -51,11 +51,11 @@ def backup(
     require_home(platform())
     location = _absolute_location(folder)
     attempt = audit_attempt(platform(), PLATFORM, "backup", "back up", location, required=False)
-    with attempt, progress("backup", in_logs=True) as advance:
+    with attempt, progress("backup", in_logs=True) as on_progress:
         if is_storage_url(folder):
-            result = back_up_to_storage(platform(), folder, keep, advance)
+            result = back_up_to_storage(platform(), folder, keep, on_progress)
         else:
-            result = back_up(platform(), to_local_path(folder), keep, advance)
+            result = back_up(platform(), to_local_path(folder), keep, on_progress)
     size = f"{result.bytes / 1e6:,.1f} MB ({result.new_bytes / 1e6:,.1f} MB new)"
     say(f"{result.place}: {format_count(result.files, 'file')}, {size}")
     for location in result.elsewhere:
@@ -82,15 +82,15 @@ def restore(
     from tondo.app.backup.service.stored import download_backup, is_storage_url, to_local_path
     from tondo.app.installation.audit_log.record import PLATFORM, record_change
 
-    with progress("restore", in_logs=True) as advance, ExitStack() as stack:
+    with progress("restore", in_logs=True) as on_progress, ExitStack() as stack:
         stack.enter_context(audit_failed_restore(platform(), place))
         folder = to_local_path(place)
         if is_storage_url(place):
-            folder = stack.enter_context(download_backup(platform(), place, advance))
+            folder = stack.enter_context(download_backup(platform(), place, on_progress))
         locations: list[str] = []
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             locations = backup_locations(platform())
-        result = bring_back(platform(), folder, advance, preserve_audit_log)
+        result = bring_back(platform(), folder, on_progress, preserve_audit_log)
     record_change(platform(), PLATFORM, "backup", "restore", _absolute_location(place))
     # The restored audit log does not list later backups, which erasures must still find.
     for location in sorted({*locations} - {*backup_locations(platform())}):
@@ -125,8 +125,8 @@ def transfer(
     from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
 
     attempt = audit_failures(platform(), PLATFORM, "state", "transfer", f"to {where}")
-    with attempt, progress("transfer", in_logs=True) as advance:
-        archive = move(platform(), advance, back=where is TransferTarget.home)
+    with attempt, progress("transfer", in_logs=True) as on_progress:
+        archive = move(platform(), on_progress, back=where is TransferTarget.home)
     if archive is None:
         note("next: remove state.url and storage.url from the settings")
     else:

@@ -36,10 +36,10 @@ def save_run(
     catalog: Catalog, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> StoredResource:
     """Saves a run and its status in the catalog."""
-    existing = catalog.find("Run", name)
+    existing_run = catalog.find("Run", name)
     resource = make("Run", name, spec, project=project)
     actor = str(status.detail.get("by") or "run")
-    catalog.write([Put(resource, existing.version if existing else 0)], actor)
+    catalog.write([Put(resource, existing_run.version if existing_run else 0)], actor)
     return catalog.set_status("Run", name, _with_log_hint(status, resource))
 
 
@@ -54,8 +54,8 @@ def _with_log_hint(status: Status, run: Resource) -> Status:
     log_hint = f"job log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
     conditions = status.conditions
     updated_conditions = (
-        replace(each, operator_message=log_hint) if each.type == "Done" else each
-        for each in conditions
+        replace(condition, operator_message=log_hint) if condition.type == "Done" else condition
+        for condition in conditions
     )
     return replace(status, conditions=tuple(updated_conditions))
 

@@ -39,15 +39,16 @@ def rule_applies_to(project: str, rule: RuleSpec, name: str, scope: FamilyScope)
 
 def family_scopes(resources: Iterable[Resource]) -> Mapping[str, FamilyScope]:
     """Returns each model family's project and labels. Unapplied families have no project."""
-    labels = defaultdict[str, frozenset[tuple[str, str]]](frozenset)
+    labels_by_family = defaultdict[str, frozenset[tuple[str, str]]](frozenset)
     resources = list(resources)
-    projects = {r.name: r.labels for r in resources if r.kind == "Project"}
-    families = {r.name: r.project for r in resources if r.kind == "ModelFamily"}
+    labels_by_project = {r.name: r.labels for r in resources if r.kind == "Project"}
+    project_by_family = {r.name: r.project for r in resources if r.kind == "ModelFamily"}
     for resource in resources:
         if resource.kind in ("Deployment", "ModelFamily"):
             family = resource.spec["family"] if resource.kind == "Deployment" else resource.name
-            merged_labels = {**projects.get(resource.project, {}), **resource.labels}
-            labels[family] |= merged_labels.items()
+            merged_labels = {**labels_by_project.get(resource.project, {}), **resource.labels}
+            labels_by_family[family] |= merged_labels.items()
     return {
-        family: FamilyScope(families.get(family, ""), pairs) for family, pairs in labels.items()
+        family: FamilyScope(project_by_family.get(family, ""), label_pairs)
+        for family, label_pairs in labels_by_family.items()
     }

@@ -16,12 +16,12 @@ from tondo.serving.inputs.policy import ServingPolicy
 
 
 def serving_policies(
-    resources: Iterable[Resource], waiting: Collection[str] = ()
+    resources: Iterable[Resource], waiting_models: Collection[str] = ()
 ) -> tuple[ServingPolicy, ...]:
     """Returns the serving policies of models with non-default settings, sorted by name.
 
-    ``waiting`` lists models that have no version to serve yet. They are always included, so that
-    replicas know they exist.
+    ``waiting_models`` lists models that have no version to serve yet. They are always included,
+    so that replicas know they exist.
     """
     resources = list(resources)
     projects = project_specs(resources)
@@ -37,7 +37,9 @@ def serving_policies(
         )
         for model, (resource, spec) in sorted(deployed_models(resources).items())
     )
-    return tuple(policy for policy in policies if not policy.is_default or policy.model in waiting)
+    return tuple(
+        policy for policy in policies if not policy.is_default or policy.model in waiting_models
+    )
 
 
 def project_specs(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
@@ -58,12 +60,16 @@ def deployment_of(
     model: str, deployments: Iterable[StoredResource]
 ) -> tuple[StoredResource, DeploymentSpec]:
     """Returns the deployment that serves a model, or raises NotFound with similar names."""
-    stored = {each.resource.name: each for each in deployments}
-    by_model = deployed_models(each.resource for each in stored.values())
-    if model not in by_model:
-        raise NotFound(f"no deployment serves {model!r}", did_you_mean(model, by_model, "models"))
-    resource, spec = by_model[model]
-    return stored[resource.name], spec
+    deployments_by_name = {deployment.resource.name: deployment for deployment in deployments}
+    deployments_by_model = deployed_models(
+        deployment.resource for deployment in deployments_by_name.values()
+    )
+    if model not in deployments_by_model:
+        raise NotFound(
+            f"no deployment serves {model!r}", did_you_mean(model, deployments_by_model, "models")
+        )
+    resource, spec = deployments_by_model[model]
+    return deployments_by_name[resource.name], spec
 
 
 def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, DeploymentSpec]]:
@@ -71,17 +77,22 @@ def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, 
 
     If several deployments serve the same name, the first in alphabetical order wins.
     """
-    by_model = served_models(resources).items()
-    return {name: (each, DeploymentSpec.model_validate(each.spec)) for name, each in by_model}
+    deployments_by_model = served_models(resources).items()
+    return {
+        name: (deployment, DeploymentSpec.model_validate(deployment.spec))
+        for name, deployment in deployments_by_model
+    }
 
 
 def served_models(resources: Iterable[Resource]) -> dict[str, Resource]:
     """Maps each served model name to its deployment. Skips spec parsing for speed."""
-    by_model: dict[str, Resource] = {}
+    deployments_by_model: dict[str, Resource] = {}
     for resource in sorted(resources, key=lambda r: r.name):
         if resource.kind == "Deployment":
-            by_model.setdefault(resource.spec.get("model") or resource.spec["family"], resource)
-    return by_model
+            deployments_by_model.setdefault(
+                resource.spec.get("model") or resource.spec["family"], resource
+            )
+    return deployments_by_model
 
 
 def services_by_family(resources: Iterable[Resource]) -> dict[str, str]:

@@ -98,12 +98,12 @@ def _string_validator(check: Callable[[str], object]) -> AfterValidator:
     return AfterValidator(validate)
 
 
-def _require_at_least_one_day(length: int) -> int:
-    if length < DAY:
+def _require_at_least_one_day(duration_us: int) -> int:
+    if duration_us < DAY:
         raise Refused(
-            f"must be at least one day, got {duration(length)}", "Use a duration such as 365d."
+            f"must be at least one day, got {duration(duration_us)}", "Use a duration such as 365d."
         )
-    return length
+    return duration_us
 
 
 _READABLE_CONTEXT = "for people"
@@ -130,8 +130,8 @@ class Spec(BaseModel):
     def _drop_null_fields(cls, spec: Any) -> Any:
         if not isinstance(spec, Mapping):
             return spec
-        empty = {name for name in cls.model_fields if spec.get(name, "") is None}
-        return {name: value for name, value in spec.items() if name not in empty}
+        null_fields = {name for name in cls.model_fields if spec.get(name, "") is None}
+        return {name: value for name, value in spec.items() if name not in null_fields}
 
 
 _TIER_1_AVAILABILITY = 0.9999
@@ -436,12 +436,12 @@ class RuleSpec(Spec):
     @classmethod
     def _validate_condition(cls, condition: str, info: ValidationInfo) -> str:
         """Rejects conditions on values that are never available for the rule's trigger."""
-        names, when = referenced_variables(condition) if condition else (), info.data.get("when")
-        if when != ALERT and "alert" in names:
+        names, trigger = referenced_variables(condition) if condition else (), info.data.get("when")
+        if trigger != ALERT and "alert" in names:
             raise Refused(
-                f"the alert variable is not available with when: {when}", "Use when: alert."
+                f"the alert variable is not available with when: {trigger}", "Use when: alert."
             )
-        if when == "version" and any(name.startswith("labels") for name in names):
+        if trigger == "version" and any(name.startswith("labels") for name in names):
             raise Refused(
                 "labels cannot be used with when: version, since a new version has no labels yet",
                 "Use when: labelled.",
@@ -544,9 +544,10 @@ class MetricSpec(Spec):
         if not self.table and (self.column or self.time):
             raise ValueError(f"{self.name}: table is required when column or time is set")
         if not self.table and self.name not in (*LOG_METRICS, QUALITY, *MODEL_METRICS):
-            built_in = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
+            builtin_metrics = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
             raise ValueError(
-                f"custom metric {self.name!r} needs a table; the built-in metrics are {built_in}"
+                f"custom metric {self.name!r} needs a table; "
+                f"the built-in metrics are {builtin_metrics}"
             )
         return self
 
@@ -586,8 +587,8 @@ class ExperimentSpec(Spec):
 
     @model_validator(mode="after")
     def _check_consistency(self) -> ExperimentSpec:
-        for noun, parts in (("arm", self.arms), ("metric", self.metrics)):
-            names = [part.name for part in parts]
+        for noun, items in (("arm", self.arms), ("metric", self.metrics)):
+            names = [item.name for item in items]
             if len(set(names)) < len(names):
                 raise ValueError(f"{noun} names must be unique")
         if not self.shadow and sum(arm.share for arm in self.arms) > 1 + 1e-9:
@@ -596,9 +597,12 @@ class ExperimentSpec(Spec):
             raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
         if self.shadow and self.adapt:
             raise ValueError("adapt cannot be used with shadow")
-        slowest = max(self.metrics, key=lambda metric: metric.outcome_delay)
-        if self.adapt and self.adapt <= slowest.outcome_delay:
-            reason = f"metric {slowest.name} has a delay of {duration(slowest.outcome_delay)}"
+        slowest_metric = max(self.metrics, key=lambda metric: metric.outcome_delay)
+        if self.adapt and self.adapt <= slowest_metric.outcome_delay:
+            reason = (
+                f"metric {slowest_metric.name} has a delay of "
+                f"{duration(slowest_metric.outcome_delay)}"
+            )
             raise ValueError(f"{reason}, so the adapt interval must be longer than that")
         if self.start is not None and self.stop is not None and self.stop <= self.start:
             raise ValueError("stop must be later than start")
@@ -697,11 +701,13 @@ def validate_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, An
     try:
         model = validate_model(SPECS[kind], dict(spec))
     except ValidationError as error:
-        problem = _primary_error(error)
-        path = ".".join(["spec", *(str(part) for part in problem["loc"])])
-        message = _MESSAGES.get(problem["type"], problem["msg"].removeprefix("Value error, "))
+        primary_error = _primary_error(error)
+        path = ".".join(["spec", *(str(part) for part in primary_error["loc"])])
+        message = _MESSAGES.get(
+            primary_error["type"], primary_error["msg"].removeprefix("Value error, ")
+        )
         raise BadInput(
-            f"{kind}/{name}: {path}: {message}", _validation_hint(kind, problem)
+            f"{kind}/{name}: {path}: {message}", _validation_hint(kind, primary_error)
         ) from error
     data = model.model_dump(mode="json")
     is_tier_1 = isinstance(model, ProjectSpec) and model.tier == 1
@@ -718,7 +724,7 @@ def invalid_field_path(error: BadInput) -> tuple[int | str, ...] | None:
 
 def _primary_error(error: ValidationError) -> Mapping[str, Any]:
     """Picks the error to report, preferring unknown fields because they usually reveal a typo."""
-    return min(error.errors(), key=lambda each: each["type"] != "extra_forbidden")
+    return min(error.errors(), key=lambda detail: detail["type"] != "extra_forbidden")
 
 
 def readable_spec(kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:

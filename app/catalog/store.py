@@ -103,7 +103,7 @@ class Catalog:
     def __enter__(self) -> Catalog:
         return self
 
-    def __exit__(self, *error: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -113,13 +113,13 @@ class Catalog:
 
     def get(self, kind: str, name: str) -> StoredResource:
         """Returns a resource, or raises NotFound with suggestions for similar names."""
-        stored = self.find(kind, name)
-        if stored is None:
+        stored_resource = self.find(kind, name)
+        if stored_resource is None:
             query = "SELECT name FROM resources WHERE kind = $1 ORDER BY name"
             with self._lock():
                 names = [row[0] for row in self._db.execute(query, (kind,))]
             raise NotFound(f"{kind} {name!r} not found", did_you_mean(name, names, kind))
-        return stored
+        return stored_resource
 
     def find(self, kind: str, name: str) -> StoredResource | None:
         """Returns a resource, or None if it does not exist."""
@@ -154,26 +154,26 @@ class Catalog:
         """Returns resources of the given kinds without statuses, cached until the next change."""
         with self._lock():
             revision = self.revision()
-            cached = self._resource_cache.get(kinds)
-            if cached is None or cached[0] != revision:
+            cache_entry = self._resource_cache.get(kinds)
+            if cache_entry is None or cache_entry[0] != revision:
                 resources = tuple(stored.resource for stored in self.list(*kinds))
-                cached = self._resource_cache[kinds] = revision, resources
-            return cached[1]
+                cache_entry = self._resource_cache[kinds] = revision, resources
+            return cache_entry[1]
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
         """Maps the address of each resource of the given kinds to its creation time (UTC µs)."""
-        kind_params = placeholders(len(kinds))
-        query = f"SELECT kind, name, created FROM resources WHERE kind IN ({kind_params})"
+        kind_placeholders = placeholders(len(kinds))
+        query = f"SELECT kind, name, created FROM resources WHERE kind IN ({kind_placeholders})"
         with self._lock():
             rows = self._db.execute(query, kinds).fetchall()
-        return {f"{kind}/{name}": created for kind, name, created in rows}
+        return {f"{kind}/{name}": created_at for kind, name, created_at in rows}
 
     def revision(self) -> str:
         """Returns a token that changes whenever a resource changes, ignoring status updates."""
         query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
         with self._lock():
-            latest = self._db.execute(query, (PHASE,)).fetchone()
-            return "{}.{}".format(*latest) if latest else ""
+            latest_event = self._db.execute(query, (PHASE,)).fetchone()
+            return "{}.{}".format(*latest_event) if latest_event else ""
 
     def list_by_prefix(self, kind: str, prefix: str) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind whose names start with ``prefix``, sorted by name."""
@@ -182,9 +182,9 @@ class Catalog:
             "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, prefix, upper_bound
         )
 
-    def created_since(self, kind: str, at: int) -> tuple[StoredResource, ...]:
-        """Returns resources of a kind created at or after ``at`` (UTC µs), sorted by name."""
-        return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, at)
+    def created_since(self, kind: str, since: int) -> tuple[StoredResource, ...]:
+        """Returns resources of a kind created at or after ``since`` (UTC µs), sorted by name."""
+        return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, since)
 
     def list_by_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind that are in any of ``phases``, sorted by name."""
@@ -231,18 +231,22 @@ class Catalog:
         If ``expect`` is set and differs from the stored status, the write is skipped.
         """
         with self.together():
-            stored = self.get(kind, name)
-            if stored.status == status or (expect is not None and stored.status != expect):
-                return stored
+            stored_resource = self.get(kind, name)
+            if stored_resource.status == status or (
+                expect is not None and stored_resource.status != expect
+            ):
+                return stored_resource
             data = serialize_status(status)
             query = "UPDATE resources SET status = $1 WHERE kind = $2 AND name = $3"
             self._db.execute(query, (orjson.dumps(data), kind, name))
-            if stored.status.phase != status.phase:
-                transition = {"from": stored.status.phase, "to": status.phase}
+            if stored_resource.status.phase != status.phase:
+                transition = {"from": stored_resource.status.phase, "to": status.phase}
                 if target := status.detail.get("target"):
                     transition["version"] = target["version"]
-                self._record_event(kind, name, stored.generation, PHASE, "control", transition)
-            return replace(stored, status=status)
+                self._record_event(
+                    kind, name, stored_resource.generation, PHASE, "control", transition
+                )
+            return replace(stored_resource, status=status)
 
     def order(
         self,
@@ -257,9 +261,9 @@ class Catalog:
         ``update_status`` takes the current status and the time (UTC µs) and returns the new status.
         """
         with self.together():
-            stored = self.get(kind, name)
-            status = update_status(stored.status, self._clock.now())
-            self._record_event(kind, name, stored.generation, "order", actor, data)
+            stored_resource = self.get(kind, name)
+            status = update_status(stored_resource.status, self._clock.now())
+            self._record_event(kind, name, stored_resource.generation, "order", actor, data)
             return self.set_status(kind, name, status)
 
     def note(self, kind: str, name: str, action: str, actor: str, data: Mapping[str, Any]) -> None:
@@ -319,49 +323,59 @@ class Catalog:
 
     def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> StoredResource:
         resource, now = put.resource, self._clock.now()
-        before = self.find(resource.kind, resource.name)
-        self._check_version(resource.kind, resource.name, before, put.expect)
-        stored = _next_version(before, resource, now)
-        values = (resource.kind, resource.name, stored.generation, stored.version)
-        times = (stored.created_at, stored.updated_at)
+        existing_resource = self.find(resource.kind, resource.name)
+        self._check_version(resource.kind, resource.name, existing_resource, put.expect)
+        stored_resource = _next_version(existing_resource, resource, now)
+        values = (resource.kind, resource.name, stored_resource.generation, stored_resource.version)
+        timestamps = (stored_resource.created_at, stored_resource.updated_at)
         blobs = (
             orjson.dumps(serialize_resource(resource)),
-            orjson.dumps(serialize_status(stored.status)),
+            orjson.dumps(serialize_status(stored_resource.status)),
         )
-        self._db.execute(_UPSERT_SQL, (*values, *times, *blobs))
+        self._db.execute(_UPSERT_SQL, (*values, *timestamps, *blobs))
         data: dict[str, Any] = {
             **_summarize_resource(resource),
             CONTENT: digest(blobs[0]),
             **audit_data,
         }
-        if before is not None and before.generation != stored.generation:
-            data[_PREVIOUS_KEY] = serialize_resource(before.resource)
-        elif before is not None and not is_same_except_origin(before.resource, resource):
-            data[_PREVIOUS_METADATA_KEY] = serialize_resource(before.resource)
-        action = "create" if before is None else "update"
-        self._record_event(resource.kind, resource.name, stored.generation, action, actor, data)
-        return stored
+        if (
+            existing_resource is not None
+            and existing_resource.generation != stored_resource.generation
+        ):
+            data[_PREVIOUS_KEY] = serialize_resource(existing_resource.resource)
+        elif existing_resource is not None and not is_same_except_origin(
+            existing_resource.resource, resource
+        ):
+            data[_PREVIOUS_METADATA_KEY] = serialize_resource(existing_resource.resource)
+        action = "create" if existing_resource is None else "update"
+        self._record_event(
+            resource.kind, resource.name, stored_resource.generation, action, actor, data
+        )
+        return stored_resource
 
     def _delete(self, delete: Delete, actor: str, audit_data: dict[str, str]) -> None:
-        stored = self.get(delete.kind, delete.name)
-        self._check_version(delete.kind, delete.name, stored, delete.expect)
+        stored_resource = self.get(delete.kind, delete.name)
+        self._check_version(delete.kind, delete.name, stored_resource, delete.expect)
         query = "DELETE FROM resources WHERE kind = $1 AND name = $2"
         self._db.execute(query, (delete.kind, delete.name))
         self._row_cache.pop((delete.kind, delete.name), None)
         data = {
-            **_summarize_resource(stored.resource),
+            **_summarize_resource(stored_resource.resource),
             **audit_data,
-            _PREVIOUS_KEY: serialize_resource(stored.resource),
+            _PREVIOUS_KEY: serialize_resource(stored_resource.resource),
         }
-        self._record_event(delete.kind, delete.name, stored.generation, "delete", actor, data)
+        self._record_event(
+            delete.kind, delete.name, stored_resource.generation, "delete", actor, data
+        )
 
     def _check_version(
-        self, kind: str, name: str, stored: StoredResource | None, expect: int
+        self, kind: str, name: str, stored_resource: StoredResource | None, expected_version: int
     ) -> None:
-        version = stored.version if stored else 0
-        if version != expect:
+        version = stored_resource.version if stored_resource else 0
+        if version != expected_version:
             raise Conflict(
-                f"{kind}/{name} has been modified: expected version {expect}, got {version}",
+                f"{kind}/{name} has been modified: "
+                f"expected version {expected_version}, got {version}",
                 "Run the command again and review the changes.",
             )
 
@@ -397,10 +411,10 @@ class Catalog:
         The control loop reads thousands of rows every few seconds, and few of them change.
         """
         address = row[0], row[1]
-        cached = self._row_cache.get(address)
-        if cached is None or cached[0] != row:
-            cached = self._row_cache[address] = row, _decode_row(row)
-        return cached[1]
+        cache_entry = self._row_cache.get(address)
+        if cache_entry is None or cache_entry[0] != row:
+            cache_entry = self._row_cache[address] = row, _decode_row(row)
+        return cache_entry[1]
 
     @contextmanager
     def _lock(self) -> Iterator[None]:
@@ -417,13 +431,13 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
     Raises Conflict if the target already contains different resources.
     """
 
-    def copy(db: Connection) -> None:
+    def copy_tables(db: Connection) -> None:
         copy_store(source_db, db, "events", ["resources"])
         upgrade(db, clock.now())
 
-    who = "a catalog copy operation"
-    with Catalog(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
-        target.writer(SCHEMA, who, copy).close()
+    lock_holder = "a catalog copy operation"
+    with Catalog(source, clock, who=lock_holder), closing(source.reader(SCHEMA)) as source_db:
+        target.writer(SCHEMA, lock_holder, copy_tables).close()
 
 
 def _next_version(previous: StoredResource | None, resource: Resource, now: int) -> StoredResource:
@@ -453,9 +467,11 @@ def _decode_row(row: Any) -> StoredResource:
 
 
 def _decode_event(row: Any) -> Event:
-    position, at, kind, name, action, actor, generation, data = row
+    position, timestamp, kind, name, action, actor, generation, data = row
     fields = orjson.loads(data)
     previous_data = fields.pop(_PREVIOUS_KEY, None) or fields.pop(_PREVIOUS_METADATA_KEY, None)
     fields.pop(CONTENT, None)
-    previous = None if previous_data is None else deserialize_resource(previous_data)
-    return Event(position, at, kind, name, action, actor, generation, fields, previous)
+    previous_resource = None if previous_data is None else deserialize_resource(previous_data)
+    return Event(
+        position, timestamp, kind, name, action, actor, generation, fields, previous_resource
+    )

@@ -16,8 +16,8 @@ Model = TypeVar("Model", bound=BaseModel)
 class Refused(ValueError):
     """A validation error with its own hint, shown instead of the list of known fields."""
 
-    def __init__(self, what: str, hint: str) -> None:
-        super().__init__(what)
+    def __init__(self, message: str, hint: str) -> None:
+        super().__init__(message)
         self.hint = hint
 
 
@@ -31,7 +31,9 @@ def validate_model(model: type[Model], data: Mapping[str, Any]) -> Model:
         return model.model_validate(data)
     except ValidationError as error:
         # Values rejected by a custom validator are not coerced, as that would mask the error.
-        invalid_ids = {id(each["input"]) for each in error.errors() if not _is_custom_error(each)}
+        invalid_ids = {
+            id(detail["input"]) for detail in error.errors() if not _is_custom_error(detail)
+        }
     return model.model_validate(parse_unquoted(dict(data), lambda value: id(value) in invalid_ids))
 
 
@@ -40,20 +42,20 @@ def _is_custom_error(error: Mapping[str, Any]) -> bool:
 
 
 def find_suspicious_values(
-    raw: Any, parsed: Any, path: FieldPath = ()
+    raw_value: Any, parsed_value: Any, path: FieldPath = ()
 ) -> Iterator[tuple[FieldPath, Any, Any]]:
     """Yields (path, raw value, parsed value) for blank values and booleans used as numbers.
 
     Both are accepted for backward compatibility, but are likely to be mistakes.
     """
-    scalar = raw.meaning if isinstance(raw, Unquoted) else raw
-    if isinstance(raw, Mapping) and isinstance(parsed, Mapping):
-        for name, value in raw.items():
-            yield from find_suspicious_values(value, parsed.get(name), (*path, name))
-    elif isinstance(raw, list) and isinstance(parsed, list):
-        for index, pair in enumerate(zip(raw, parsed, strict=False)):
+    scalar = raw_value.meaning if isinstance(raw_value, Unquoted) else raw_value
+    if isinstance(raw_value, Mapping) and isinstance(parsed_value, Mapping):
+        for name, value in raw_value.items():
+            yield from find_suspicious_values(value, parsed_value.get(name), (*path, name))
+    elif isinstance(raw_value, list) and isinstance(parsed_value, list):
+        for index, pair in enumerate(zip(raw_value, parsed_value, strict=False)):
             yield from find_suspicious_values(*pair, (*path, index))
-    elif raw is None or (isinstance(scalar, bool) and type(parsed) in (int, float)):
-        yield path, raw, parsed
-    elif scalar is False and parsed is None:  # a spec omits some fields that are 0
-        yield path, raw, 0
+    elif raw_value is None or (isinstance(scalar, bool) and type(parsed_value) in (int, float)):
+        yield path, raw_value, parsed_value
+    elif scalar is False and parsed_value is None:  # a spec omits some fields that are 0
+        yield path, raw_value, 0

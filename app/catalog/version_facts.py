@@ -29,11 +29,11 @@ def condition_variables(
 
     ``alert`` is the kind of alert that triggered the rule, if any.
     """
-    champion_facts = None if champion is None else _version_facts(champion, now)
+    champion_variables = None if champion is None else _version_facts(champion, now)
     gain = _gain_over_champion(version, champion)
     return {
         **_version_facts(version, now),
-        "champion": champion_facts,
+        "champion": champion_variables,
         "gain": gain,
         "alert": alert,
     }
@@ -45,10 +45,10 @@ def example_facts() -> Facts:
     version = ModelVersion(
         family="f", digest="", service="", metrics=(auc,), primary_metric="auc", expires_at=0
     )
-    facts = condition_variables(version, version, 0)
-    for group in (facts, facts["champion"]):
+    variables = condition_variables(version, version, 0)
+    for group in (variables, variables["champion"]):
         group |= {"labels": defaultdict(str), "metrics": defaultdict(float)}
-    return facts
+    return variables
 
 
 def referenced_variables(condition: str) -> Collection[str]:
@@ -58,9 +58,9 @@ def referenced_variables(condition: str) -> Collection[str]:
 
 def referenced_metrics(condition: str) -> set[str]:
     """Returns the metric names that a condition refers to."""
-    facts = example_facts()
-    evaluate(condition, facts)  # the defaultdicts record every name that is looked up
-    return {*facts["metrics"], *facts["champion"]["metrics"]}
+    variables = example_facts()
+    evaluate(condition, variables)  # the defaultdicts record every name that is looked up
+    return {*variables["metrics"], *variables["champion"]["metrics"]}
 
 
 def threshold_warnings(condition: str) -> Iterator[str]:
@@ -93,8 +93,8 @@ def _evaluate_constant(node: ast.expr) -> float | None:
         case ast.Constant(int() | float() as number):
             return number
         case ast.BinOp(left, ast.Mult(), right):
-            a, b = _evaluate_constant(left), _evaluate_constant(right)
-            return None if a is None or b is None else a * b
+            left_value, right_value = _evaluate_constant(left), _evaluate_constant(right)
+            return None if left_value is None or right_value is None else left_value * right_value
     return None
 
 

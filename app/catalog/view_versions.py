@@ -48,25 +48,29 @@ def view_version_consumers(catalog: Catalog, gallery: Gallery) -> Readers:
     """Maps each view version to its consumers. Returns {} if no view was ever replaced."""
     if not catalog.replaced("FeatureView"):
         return {}
-    readers: dict[str, set[str]] = {}
-    for stored in catalog.list():
-        versions = _active_model_versions(stored, gallery)
+    consumers: dict[str, set[str]] = {}
+    for stored_resource in catalog.list():
+        versions = _active_model_versions(stored_resource, gallery)
         fingerprints = (each for version in versions for each in version.lineage.features.values())
-        for fingerprint in (*_pinned_fingerprints(stored.resource), *fingerprints):
-            readers.setdefault(fingerprint, set()).add(stored.resource.address)
-    return {fingerprint: sorted(readers[fingerprint]) for fingerprint in sorted(readers)}
+        for fingerprint in (*_pinned_fingerprints(stored_resource.resource), *fingerprints):
+            consumers.setdefault(fingerprint, set()).add(stored_resource.resource.address)
+    return {fingerprint: sorted(consumers[fingerprint]) for fingerprint in sorted(consumers)}
 
 
-def _active_model_versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
+def _active_model_versions(
+    stored_resource: StoredResource, gallery: Gallery
+) -> Iterator[ModelVersion]:
     """Yields the model versions in use by a deployment or an active experiment."""
-    if stored.resource.kind == "Deployment":
-        progress = progress_from_status(stored.status)
+    if stored_resource.resource.kind == "Deployment":
+        progress = progress_from_status(stored_resource.status)
         for candidate in (progress.serving, progress.previous, progress.target):
             if candidate is not None:
                 with suppress(NotFound):
-                    yield gallery.get(str(stored.resource.spec["family"]), candidate.version)
-    elif stored.resource.kind == "Experiment" and not has_stopped(stored):
-        for candidate in stored_experiment_state(stored.status).versions:
+                    yield gallery.get(
+                        str(stored_resource.resource.spec["family"]), candidate.version
+                    )
+    elif stored_resource.resource.kind == "Experiment" and not has_stopped(stored_resource):
+        for candidate in stored_experiment_state(stored_resource.status).versions:
             yield from gallery.search(having("digest", candidate.digest.partition("/")[0]))
 
 
@@ -77,8 +81,8 @@ def _pinned_fingerprints(resource: Resource) -> Iterator[str]:
     if isinstance(definition, FeatureService):
         names = (member for member in definition.views if isinstance(member, str))
     elif isinstance(definition, RequestView):
-        reads = (name for feature in definition.features.values() for name in feature.names())
-        names = (name[1:] for name in reads if name.startswith("@"))
+        input_names = (name for feature in definition.features.values() for name in feature.names())
+        names = (name[1:] for name in input_names if name.startswith("@"))
     for name in names:
         _, _, fingerprint = name.partition(":")[0].partition("@")
         if fingerprint:

@@ -35,8 +35,10 @@ class Visibility:
         return any(fnmatchcase(short_name(name), pattern) for pattern in patterns)
 
 
-def list_dependents(addresses: Sequence[str], hidden: Collection[str]) -> str:
+def list_dependents(addresses: Sequence[str], hidden_addresses: Collection[str]) -> str:
     """Joins addresses with commas, replacing all hidden addresses with one placeholder."""
-    visible = [address for address in addresses if address not in hidden]
-    placeholder = ["a resource in another project"] if len(visible) < len(addresses) else []
-    return ", ".join([*visible, *placeholder])
+    visible_addresses = [address for address in addresses if address not in hidden_addresses]
+    placeholder = (
+        ["a resource in another project"] if len(visible_addresses) < len(addresses) else []
+    )
+    return ", ".join([*visible_addresses, *placeholder])

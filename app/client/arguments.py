@@ -76,8 +76,8 @@ def _is_singleton_array(value: Any) -> bool:
 
 def _int_if_whole(value: Any) -> Any:
     """Converts a whole float to an int, because pandas often stores integers as floats."""
-    is_whole = isinstance(value, float) and value.is_integer() and abs(value) < 2**53
-    return int(value) if is_whole and str(value) != "-0.0" else value
+    is_integral = isinstance(value, float) and value.is_integer() and abs(value) < 2**53
+    return int(value) if is_integral and str(value) != "-0.0" else value
 
 
 def _to_json_value(path: str, value: Any) -> Any:
@@ -115,21 +115,22 @@ def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     return {name: str(value) for name, value in values.items()}
 
 
-def format_range_arg(span: TimeRangeLike | None) -> str | None:
+def format_range_arg(time_range: TimeRangeLike | None) -> str | None:
     """Formats a time range argument as a string, or returns a string argument unchanged.
 
     Raises BadInput for unsupported values.
     """
-    if span is None or isinstance(span, str):
-        return span
-    if _is_date(span):
-        return str(span)
-    if isinstance(span, tuple | list) and len(span) == 2 and None not in span:
+    if time_range is None or isinstance(time_range, str):
+        return time_range
+    if _is_date(time_range):
+        return str(time_range)
+    if isinstance(time_range, tuple | list) and len(time_range) == 2 and None not in time_range:
         return "/".join(
-            str(end if _is_date(end) else format_time_arg(cast(TimestampLike, end))) for end in span
+            str(end if _is_date(end) else format_time_arg(cast(TimestampLike, end)))
+            for end in time_range
         )
     hint = "Pass a date, such as date(2025, 3, 1), or a (start, end) pair of dates or timestamps."
-    raise BadInput(f"{span!r} is not a valid time range", hint)
+    raise BadInput(f"{time_range!r} is not a valid time range", hint)
 
 
 def _is_date(value: object) -> bool:

@@ -108,29 +108,32 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
     """
     if rows is None or paths_of(rows):
         # The client reports skipped files, because they are never uploaded.
-        report, omissions = load(rows), [*omission_remarks(paths_of(rows))]
-        if omissions:
-            report["remarks"] = [*omissions, *report.get("remarks", ())]
+        report, omission_warnings = load(rows), [*omission_remarks(paths_of(rows))]
+        if omission_warnings:
+            report["remarks"] = [*omission_warnings, *report.get("remarks", ())]
         return report
     frame = read_frame(rows)
-    problems = {column.name: column.problem for column in frame.columns if column.problem}
-    readable = [
-        restore_string_views(column) for column in frame.columns if column.name not in problems
+    column_errors = {column.name: column.problem for column in frame.columns if column.problem}
+    readable_columns = [
+        restore_string_views(column) for column in frame.columns if column.name not in column_errors
     ]
-    if problems and not readable:
-        raise next(iter(problems.values()))
+    if column_errors and not readable_columns:
+        raise next(iter(column_errors.values()))
     try:
-        report = load(replace(frame, columns=readable))
+        report = load(replace(frame, columns=readable_columns))
     except TondoError as error:
         error_columns = {normalize_name(name) for name in re.findall(r"'([^']+)'", error.what)}
-        for name, problem in problems.items():
+        for name, problem in column_errors.items():
             if normalize_name(name) in error_columns:
                 raise problem from None
         raise
-    if not problems:
+    if not column_errors:
         return report
-    skipped = {**report["leftOut"], **{name: problem.what for name, problem in problems.items()}}
-    return {**report, "ignored": list(skipped), "leftOut": skipped}
+    skipped_columns = {
+        **report["leftOut"],
+        **{name: problem.what for name, problem in column_errors.items()},
+    }
+    return {**report, "ignored": list(skipped_columns), "leftOut": skipped_columns}
 
 
 @contextmanager

@@ -85,7 +85,7 @@ class OperationClient(ABC):
         return as_documents(resources)
 
     def _audit_failure(
-        self, kind: str, name: str, action: str, what: str = ""
+        self, kind: str, name: str, action: str, summary: str = ""
     ) -> AbstractContextManager[None]:
         """Returns a context manager that audits client-side errors. A no-op for remote clients."""
         return nullcontext()

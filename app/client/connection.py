@@ -75,16 +75,16 @@ class Connection:
         Downloads the output file to ``out``. Raises the operation's error if it fails, and cancels
         the operation on KeyboardInterrupt.
         """
-        id = self.ask("POST", path, body)["work"]
+        work_id = self.ask("POST", path, body)["work"]
         try:
-            while not (state := self.look(f"/work/{id}", wait=_POLL_TIMEOUT_S))["ended"]:
+            while not (state := self.look(f"/work/{work_id}", wait=_POLL_TIMEOUT_S))["ended"]:
                 if state["progress"]:
                     advance(*state["progress"])
         except KeyboardInterrupt:
-            self.ask("DELETE", f"/work/{id}")
+            self.ask("DELETE", f"/work/{work_id}")
             raise
         if out is not None:
-            self._download(id, out)
+            self._download(work_id, out)
         return state["result"]
 
     def send(self, file: Path) -> str:
@@ -93,10 +93,10 @@ class Connection:
             raise NotFound(f"file {file} not found", "Pass a file path, not a table or folder.")
         with file.open("rb") as source:
             first_chunk = source.read(_PART)
-            id: str = self._send("POST", "/files", first_chunk, name=file.name)["file"]
+            file_id: str = self._send("POST", "/files", first_chunk, name=file.name)["file"]
             while chunk := source.read(_PART):
-                self._send("PATCH", f"/files/{id}", chunk, at=source.tell() - len(chunk))
-        return id
+                self._send("PATCH", f"/files/{file_id}", chunk, at=source.tell() - len(chunk))
+        return file_id
 
     def send_rows(self, path: Path) -> str:
         """Uploads a data file or folder and returns its ID.
@@ -104,31 +104,39 @@ class Connection:
         Hive-style ``key=value`` directories are preserved, because they define partition columns.
         """
         path = path.absolute()
-        depth = len([*takewhile(is_partition, path.parents)])
-        if not (path.is_dir() or depth):
+        partition_depth = len([*takewhile(is_partition, path.parents)])
+        if not (path.is_dir() or partition_depth):
             return self.send(path)
         files = data_files([path])
         # The server rejects names such as "sales/..", which define no partition columns anyway.
-        root = Path("rows") if path.name in ("", "..") else path.relative_to(path.parents[depth])
-        id: str = self.ask("POST", "/folders", root=root.as_posix())["file"]
+        root = (
+            Path("rows")
+            if path.name in ("", "..")
+            else path.relative_to(path.parents[partition_depth])
+        )
+        folder_id: str = self.ask("POST", "/folders", root=root.as_posix())["file"]
         for file in files:
             name = (root / file.path.relative_to(path)).as_posix()
             with file.path.open("rb") as source:
                 for offset in range(0, max(file.path.stat().st_size, 1), _PART):
-                    self._send("PATCH", f"/folders/{id}", source.read(_PART), path=name, at=offset)
-        return id
+                    self._send(
+                        "PATCH", f"/folders/{folder_id}", source.read(_PART), path=name, at=offset
+                    )
+        return folder_id
 
     def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
         with self._stream(method, path, query, content=content) as response:
             response.read()
             return self._parse_json(response)
 
-    def _download(self, id: str, out: Path) -> None:
+    def _download(self, file_id: str, output_path: Path) -> None:
         """Atomically downloads an operation's output file."""
         with (
-            atomic_write(out, out.with_name(f".{out.name}.part")) as temporary,
-            self._stream("GET", f"/files/{id}", {}) as response,
-            temporary.open("wb") as target,
+            atomic_write(
+                output_path, output_path.with_name(f".{output_path.name}.part")
+            ) as temporary_path,
+            self._stream("GET", f"/files/{file_id}", {}) as response,
+            temporary_path.open("wb") as target,
         ):
             for chunk in response.iter_bytes():
                 target.write(chunk)
@@ -143,7 +151,7 @@ class Connection:
 
     @contextmanager
     def _stream(
-        self, method: str, path: str, query: dict[str, Any], **body: Any
+        self, method: str, path: str, query: dict[str, Any], **body_options: Any
     ) -> Iterator[httpx.Response]:
         """Sends a request and yields the streaming response."""
         import httpx
@@ -162,7 +170,7 @@ class Connection:
                 timeout=_TIMEOUT_S,
                 trust_env=not is_on_loopback(self.url),  # never proxy a loopback request's key
                 verify=default_ssl_context(),
-                **body,
+                **body_options,
             ) as response:
                 if response.status_code >= 400:
                     response.read()

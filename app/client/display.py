@@ -75,9 +75,9 @@ class Listing(list[Row]):
 
     def _repr_html_(self) -> str:
         names = self._names()
-        head = "".join(f"<th>{escape(name)}</th>" for name in names)
+        header_cells = "".join(f"<th>{escape(name)}</th>" for name in names)
         body = "".join(f"<tr>{_render_cells(row.get(name) for name in names)}</tr>" for row in self)
-        return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+        return f"<table><thead><tr>{header_cells}</tr></thead><tbody>{body}</tbody></table>"
 
     def _names(self) -> list[str]:
         return list(dict.fromkeys(name for row in self for name in row))

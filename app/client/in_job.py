@@ -150,8 +150,8 @@ class JobStore(Remote):
         self._check_home(
             "open a training set", "Use create_training_set(), or join() to fetch the rows."
         )
-        id = self.create_training_set(rows, features, **options)["id"]
-        return find_set(_submitter_platform(self._submitter).home, id)
+        set_id = self.create_training_set(rows, features, **options)["id"]
+        return find_set(_submitter_platform(self._submitter).home, set_id)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:
         """Returns the code folder to upload, preferring the working directory to applied code."""

@@ -56,23 +56,23 @@ class Store(Installation):
         """Starts Ray and the platform's services."""
         from tondo.app.cluster.service.starting import up
 
-        with progress("up") as advance:
-            up(self._platform, None, advance)
+        with progress("up") as on_progress:
+            up(self._platform, None, on_progress)
         self._platform = open_platform(None, self._platform.home.root)
 
     def restart(self) -> None:
         """Restarts the platform's processes without interrupting serving."""
         from tondo.app.cluster.service.starting import restart
 
-        with progress("restart") as advance:
-            restart(self._platform, advance)
+        with progress("restart") as on_progress:
+            restart(self._platform, on_progress)
 
     def down(self) -> None:
         """Stops the processes that ``up`` started."""
         from tondo.app.cluster.service.down import down
 
-        with progress("down") as advance:
-            down(self._platform, advance)
+        with progress("down") as on_progress:
+            down(self._platform, on_progress)
 
     def watch(self, since: str = "now") -> Iterator[WatchedChange]:
         """Streams changes, including failed and rejected attempts, until you stop iterating.
@@ -135,12 +135,15 @@ class Store(Installation):
         from tondo.app.client.arrow_tables import prepare_input_files
 
         home = self._platform.home.root
-        with prepare_input_files(operation, files or {}, home) as paths, progress(title) as advance:
+        with (
+            prepare_input_files(operation, files or {}, home) as paths,
+            progress(title) as on_progress,
+        ):
             if paths:
                 arguments["request"] = {**arguments["request"], **paths}
             if operation.writes_file:
                 arguments["out"] = str(out)
-            return self._do(operation, advance=advance, **arguments)
+            return self._do(operation, advance=on_progress, **arguments)
 
     def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
         from tondo.app.runs.service.training import resolve_project
@@ -184,10 +187,10 @@ class Store(Installation):
         from tondo.app.runs.service.training_quota import check_training_quota
 
         with self._audit_failure("", model, "train"):
-            run = self._request(model, request, project)
-            check_training_quota(self._platform, run.family, run.run_id)
-        run_in_process(self._platform, run, advance)
-        return self._ended(self.run(run.run_id))
+            run_request = self._request(model, request, project)
+            check_training_quota(self._platform, run_request.family, run_request.run_id)
+        run_in_process(self._platform, run_request, advance)
+        return self._ended(self.run(run_request.run_id))
 
     def _request(
         self, model: str, request: Mapping[str, Any], project: str | Path | None
@@ -203,11 +206,11 @@ class Store(Installation):
         return resources  # preserves file paths for error messages and training runs
 
     def _audit_failure(
-        self, kind: str, name: str, action: str, what: str = ""
+        self, kind: str, name: str, action: str, summary: str = ""
     ) -> AbstractContextManager[None]:
         from tondo.app.installation.audit_log.record import audit_failures
 
-        return audit_failures(self._platform, kind, name, action, what)
+        return audit_failures(self._platform, kind, name, action, summary)
 
     def _known_views(self) -> Sequence[FeatureView]:
         return self._platform.known_views()

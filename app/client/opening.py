@@ -36,8 +36,8 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
         from tondo.app.client.in_job import open_in_job
 
         return open_in_job(submitter, None if home is None else Path(home), config)
-    installation = open_platform(config, None if home is None else Path(home))
-    return Store(replace(installation, project=detect_project()))
+    platform = open_platform(config, None if home is None else Path(home))
+    return Store(replace(platform, project=detect_project()))
 
 
 @boundary

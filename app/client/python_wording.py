@@ -47,13 +47,13 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
 def _options_to_kwargs(hint: str) -> str:
     for name, values in _OPTION_VALUE_PATTERNS.items():
         value = rf"(?:{values})(?![\w-])"
-        choices = rf"--{name} ({value}(?:(?:, | or ){value})*)"
-        hint = re.sub(choices, partial(_format_kwargs, name, value), hint)
+        choices_pattern = rf"--{name} ({value}(?:(?:, | or ){value})*)"
+        hint = re.sub(choices_pattern, partial(_format_kwargs, name, value), hint)
     return _OPTION.sub(lambda option: f"{option[1].replace('-', '_')}=", hint)
 
 
-def _format_kwargs(name: str, value: str, choices: re.Match[str]) -> str:
+def _format_kwargs(name: str, value_pattern: str, match: re.Match[str]) -> str:
     """Rewrites a match such as ``--times s or ms`` to ``times="s" or times="ms"``."""
     if name == "sheet":  # quoted already
-        return f"{name}={choices[1]}"
-    return re.sub(value, rf'{name}="\g<0>"', choices[1])
+        return f"{name}={match[1]}"
+    return re.sub(value_pattern, rf'{name}="\g<0>"', match[1])

@@ -77,18 +77,18 @@ class Remote(Installation):
                 "Write the predictions to a file, such as scores.parquet, or ask an operator to "
                 "run this on the platform's machine.",
             )
-        has_type = "type" in operation.fields
-        if out and has_type:
+        has_type_field = "type" in operation.fields
+        if out and has_type_field:
             check_output(Path(out))  # fail early, before minutes of work
         elif out and not Path(out).absolute().parent.is_dir():
             raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
-        with progress(title) as advance, self._sent(operation, files or {}) as ids:
-            if ids:
-                arguments["request"] = {**arguments["request"], **ids}
-            if out and has_type:
+        with progress(title) as on_progress, self._sent(operation, files or {}) as upload_ids:
+            if upload_ids:
+                arguments["request"] = {**arguments["request"], **upload_ids}
+            if out and has_type_field:
                 arguments["request"]["type"] = Path(out).suffix.removeprefix(".").lower()
             _, path, body, _ = operation.request(**arguments)
-            result = self._connection.work(path, body, Path(out) if out else None, advance)
+            result = self._connection.work(path, body, Path(out) if out else None, on_progress)
         return {**result, "out": str(out)} if "out" in result else result
 
     @contextmanager
@@ -105,12 +105,13 @@ class Remote(Installation):
             yield {name: self._send(name, paths) for name, paths in paths_by_field.items()}
 
     def _send(self, field: str, paths: str | list[str]) -> str | list[str]:
-        send = self._connection.send_rows if field == ROWS_FIELD else self._connection.send
-        return send(Path(paths)) if isinstance(paths, str) else [send(Path(p)) for p in paths]
+        upload = self._connection.send_rows if field == ROWS_FIELD else self._connection.send
+        return upload(Path(paths)) if isinstance(paths, str) else [upload(Path(p)) for p in paths]
 
     def _known_views(self) -> Sequence[FeatureView]:
         resources = [
-            read_document(each, self._connection.url) for each in self.ask("GET", "/definitions")
+            read_document(document, self._connection.url)
+            for document in self.ask("GET", "/definitions")
         ]
         return views_in(resources) + lent_views(resources)
 

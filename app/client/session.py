@@ -34,12 +34,15 @@ def new_session(command: str = "this command") -> Iterator[None]:
     """Creates the context for one CLI invocation, which opens the installation at most once."""
     from tondo.app.client.display import in_cli_command
 
-    token, notes_token = _current_session.set(_Session(command)), in_cli_command.set(True)
+    session_token, cli_flag_token = (
+        _current_session.set(_Session(command)),
+        in_cli_command.set(True),
+    )
     try:
         yield
     finally:
-        _current_session.reset(token)
-        in_cli_command.reset(notes_token)
+        _current_session.reset(session_token)
+        in_cli_command.reset(cli_flag_token)
 
 
 def use_config(config: Path | None) -> None:
@@ -64,8 +67,8 @@ def platform() -> Platform:
         if session.platform is None:
             session.platform = local_platform(submitter, session.command, session.config)
         return session.platform
-    if (remote := remote_endpoint()) is not None:
-        message = f"this command is not available through the control API at {remote[0]}"
+    if (endpoint := remote_endpoint()) is not None:
+        message = f"this command is not available through the control API at {endpoint[0]}"
         raise Usage(message, f"Run the command on the platform's machine, or unset {URL_VARIABLE}.")
     if session.platform is None:
         session.platform = replace(open_platform(session.config), project=detect_project())
@@ -79,12 +82,12 @@ def current_client() -> Store | Remote:
     if (submitter := _submitter()) is not None:
         from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
 
-        is_direct = is_operator(submitter)
-        return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
-    if (remote := remote_endpoint()) is not None:
+        has_direct_access = is_operator(submitter)
+        return OperatorStore(submitter, platform()) if has_direct_access else JobStore(submitter)
+    if (endpoint := remote_endpoint()) is not None:
         from tondo.app.client.opening import connect
 
-        return connect(*remote)
+        return connect(*endpoint)
     from tondo.app.client.local import Store
 
     return Store(platform())
@@ -109,10 +112,10 @@ def _submitter() -> Submitter | None:
     from tondo.app.installation.jobs.submitters import current_submitter
     from tondo.app.installation.settings import remote_endpoint
 
-    submitter, remote = current_submitter(), remote_endpoint()
+    submitter, endpoint = current_submitter(), remote_endpoint()
     return (
         submitter
-        if submitter and (remote is None or submitter.is_platform_url(remote[0]))
+        if submitter and (endpoint is None or submitter.is_platform_url(endpoint[0]))
         else None
     )
 
@@ -131,8 +134,8 @@ def parse_pairs(pairs: Sequence[str], option: str) -> dict[str, str]:
     """Parses ``name=value`` strings into a dict. Raises Usage for invalid input."""
     values = {}
     for pair in pairs:
-        name, equals, value = pair.partition("=")
-        if not (name and equals):
+        name, separator, value = pair.partition("=")
+        if not (name and separator):
             raise Usage(f"{option} {pair!r} is not a name=value pair", f"Use {option} name=value.")
         if name in values:
             raise Usage(f"{option} sets {name!r} twice", "Pass each name once.")

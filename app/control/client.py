@@ -134,8 +134,8 @@ class ControlledGallery(Gallery):
         actor: str = "",
         reason: str = "",
     ) -> AliasMove:
-        move = {"family": family, "alias": alias, "to": to, "expect": expect}
-        arguments = {**move, "actor": actor, "reason": reason}
+        alias_change = {"family": family, "alias": alias, "to": to, "expect": expect}
+        arguments = {**alias_change, "actor": actor, "reason": reason}
         return move_from_data(self.commands.ask("move_alias", arguments))
 
 

@@ -57,27 +57,30 @@ class Consequences:
             location = f"{location}: {size_text}"
         return (f"run tondo features materialize {view.name} ({location})", *_window_notes(view))
 
-    def describe_update(self, before: Resource, resource: Resource) -> tuple[str, ...]:
+    def describe_update(self, old_resource: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
         hidden_count = sum(address in self.hidden for address in self._all_readers(resource))
         hidden_note = (
             f"affects {hidden_count:,} resource{'s' * (hidden_count != 1)} in other projects"
         )
-        return (*self._visible_effects(before, resource), *([hidden_note] if hidden_count else []))
+        return (
+            *self._visible_effects(old_resource, resource),
+            *([hidden_note] if hidden_count else []),
+        )
 
-    def _visible_effects(self, before: Resource, resource: Resource) -> tuple[str, ...]:
+    def _visible_effects(self, old_resource: Resource, resource: Resource) -> tuple[str, ...]:
         definition, effects = resource.definition, list(self.describe_create(resource))
         if isinstance(definition, Source | Entity):
             # Views that change semantically as a result are listed separately in the plan.
             views = (
                 f"read by view {name}" for name in self._dependent_names(resource, "FeatureView")
             )
-            return (*views, *self._stored_row_effects(before.definition, definition))
+            return (*views, *self._stored_row_effects(old_resource.definition, definition))
         if resource.kind in ("FeatureView", "RequestView"):
             effects += [
                 f"served by service {n}" for n in self._dependent_names(resource, "FeatureService")
             ]
-        return (*effects, *self._model_effects(before, resource))
+        return (*effects, *self._model_effects(old_resource, resource))
 
     def _stored_row_effects(self, old: object, new: object) -> Iterator[str]:
         """Describes how a change to a source affects its stored rows."""
@@ -88,8 +91,10 @@ class Consequences:
         if new.at is not None:
             return
         # Rows are parsed and validated at ingestion, so new options do not affect stored rows.
-        before, after = _load_options(old), _load_options(new)
-        changed_options = ", ".join(f"{name}=" for name in after if before[name] != after[name])
+        old_options, new_options = _load_options(old), _load_options(new)
+        changed_options = ", ".join(
+            f"{name}=" for name in new_options if old_options[name] != new_options[name]
+        )
         size = self.sizes.get(new.table)
         if changed_options and size is not None and (size.rows or "expect=" in changed_options):
             yield (
@@ -106,10 +111,10 @@ class Consequences:
             reason = resource.spec.get("definition", {}).get("deprecated")
             dependents = sorted(self._visible_readers(resource.address)) if reason else []
             if dependents and not {resource.address, *dependents}.isdisjoint(touched):
-                readers = ", ".join(dependents)
-                yield f"{resource.address} is deprecated ({reason}) and still read by {readers}"
+                addresses = ", ".join(dependents)
+                yield f"{resource.address} is deprecated ({reason}) and still read by {addresses}"
 
-    def _model_effects(self, before: Resource, resource: Resource) -> Iterator[str]:
+    def _model_effects(self, old_resource: Resource, resource: Resource) -> Iterator[str]:
         """Yields notes on models to retrain and deployments that still use the old definition."""
         services = self._dependent_names(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
@@ -123,11 +128,11 @@ class Consequences:
             subject = f"deployment {deployments[0]} keeps"
             if len(deployments) > 1:
                 subject = f"deployments {', '.join(deployments)} keep"
-            yield f"{subject} using the old definition, {self._old_definition_note(before)}"
+            yield f"{subject} using the old definition, {self._old_definition_note(old_resource)}"
 
-    def _old_definition_note(self, before: Resource) -> str:
+    def _old_definition_note(self, old_resource: Resource) -> str:
         """Describes what happens to an old definition that is still in use."""
-        view = before.definition
+        view = old_resource.definition
         earlier_fingerprints = {view.fingerprint for view in self.library.earlier_views()}
         if isinstance(view, FeatureView) and view.fingerprint not in earlier_fingerprints:
             return (
@@ -141,11 +146,11 @@ class Consequences:
     @cached_property
     def _readers(self) -> Mapping[str, list[str]]:
         """Maps each resource address to the addresses of its direct dependents."""
-        readers: dict[str, list[str]] = {}
+        dependents: dict[str, list[str]] = {}
         for resource in self.resources:
             for dependency in dependencies_of(resource):
-                readers.setdefault(dependency, []).append(resource.address)
-        return readers
+                dependents.setdefault(dependency, []).append(resource.address)
+        return dependents
 
     def _visible_readers(self, address: str) -> list[str]:
         return [each for each in self._readers.get(address, ()) if each not in self.hidden]
@@ -170,9 +175,11 @@ class Consequences:
 def _load_options(source: Source) -> dict[str, object]:
     """Returns the source options that affect which rows and values are stored at ingestion."""
     options = {name: getattr(source, name) for name in _PARSING_OPTIONS}
-    expect = source.expect
+    expectations = source.expect
     rules = (
-        {structural_key(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
+        {structural_key(r) for r in expectations.rows.values()}
+        if isinstance(expectations, Expect)
+        else set()
     )
     if source.unique_columns:
         rules.add(frozenset(source.unique_columns))
@@ -198,9 +205,9 @@ def _names_of_kind(addresses: Iterable[str], kind: str) -> list[str]:
     return sorted(a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/"))
 
 
-def _size_suffix(count: int) -> str:
+def _size_suffix(byte_count: int) -> str:
     """Formats a byte count as a suffix such as ``, 1.5 MB``, or "" for 0."""
-    size, units = float(count), ["bytes", "kB", "MB", "GB", "TB", "PB"]
+    size, units = float(byte_count), ["bytes", "kB", "MB", "GB", "TB", "PB"]
     while size >= 999.5 and len(units) > 1:
         size, units = size / 1000, units[1:]
-    return f", {size:.3g} {units[0]}" if count else ""
+    return f", {size:.3g} {units[0]}" if byte_count else ""

@@ -68,11 +68,12 @@ def _check_pinned_versions(gallery: Gallery, change_plan: Plan) -> None:
         except NotFound:
             if not (versions := gallery.list(spec.family)):
                 continue
-            latest = max(version.version for version in versions)
+            latest_version = max(version.version for version in versions)
             raise DefinitionError(
                 f"{resource.address} pins version {spec.reference} of {spec.family}, which does "
                 "not exist",
-                f"The latest version is {latest}. List versions: tondo models list {spec.family}",
+                f"The latest version is {latest_version}. "
+                f"List versions: tondo models list {spec.family}",
             ) from None
 
 
@@ -94,16 +95,18 @@ def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) ->
     kind, name = _address(write)
     events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGE_ACTIONS]
     first_change = next((e for e in events if e.was is not None or e.action == CREATE), None)
-    stored = catalog.find(kind, name)
-    current = None if stored is None else stored.resource
+    stored_resource = catalog.find(kind, name)
+    current_resource = None if stored_resource is None else stored_resource.resource
     if first_change is None or (
-        current and isinstance(write, Put) and is_same_except_origin(current, write.resource)
+        current_resource
+        and isinstance(write, Put)
+        and is_same_except_origin(current_resource, write.resource)
     ):
         return
     fields = [
-        each.data()
-        for each in diff_resources(first_change.was, current)
-        if each.field != "metadata.origin"
+        difference.data()
+        for difference in diff_resources(first_change.was, current_resource)
+        if difference.field != "metadata.origin"
     ]
     if fields:
         yield f"{kind}/{name}: {_describe_event(events[-1])}"
@@ -111,25 +114,27 @@ def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) ->
 
 
 def _stale_copy_warnings(
-    catalog: Catalog, change_plan: Plan, desired: Sequence[Resource]
+    catalog: Catalog, change_plan: Plan, desired_resources: Sequence[Resource]
 ) -> Iterator[str]:
-    folders = {r.project: r.origin for r in desired if r.kind == "Project"}
+    folders = {r.project: r.origin for r in desired_resources if r.kind == "Project"}
     for write in change_plan.writes:
         kind, name = _address(write)
-        stored = catalog.find(kind, name)
+        stored_resource = catalog.find(kind, name)
         if (
             isinstance(write, Put)
-            and stored
-            and is_same_except_origin(stored.resource, write.resource)
+            and stored_resource
+            and is_same_except_origin(stored_resource.resource, write.resource)
         ):
             continue
         events = [e for e in catalog.events(kind, name) if e.action in CHANGE_ACTIONS]
         if isinstance(write, Put):
-            reverted = [e for e in events if e.was and is_same_except_origin(e.was, write.resource)]
-            if reverted:
-                yield f"{kind}/{name} reverts to its state before {_describe_event(reverted[-1])}"
-        elif stored is not None and stored.resource.origin:
-            resource = stored.resource
+            reversions = [
+                e for e in events if e.was and is_same_except_origin(e.was, write.resource)
+            ]
+            if reversions:
+                yield f"{kind}/{name} reverts to its state before {_describe_event(reversions[-1])}"
+        elif stored_resource is not None and stored_resource.resource.origin:
+            resource = stored_resource.resource
             if not Path(resource.origin).is_relative_to(folders[resource.project]):
                 location = f"{resource.origin}, which is not in this copy of the project"
                 yield (

@@ -102,128 +102,160 @@ def plan(
     definitions that feature services may pin. Resources hidden from ``caller`` never appear in the
     plan or its errors. Raises DefinitionError if the resulting state is inconsistent.
     """
-    before = {stored.resource.address: stored for stored in current}
-    applied = {address: stored.resource for address, stored in before.items()}
-    new = {each.address: with_default_slo(each, applied.get(each.address)) for each in desired}
-    deleted = {
+    stored_by_address = {stored.resource.address: stored for stored in current}
+    applied_by_address = {address: stored.resource for address, stored in stored_by_address.items()}
+    desired_by_address = {
+        each.address: with_default_slo(each, applied_by_address.get(each.address))
+        for each in desired
+    }
+    deleted_by_address = {
         address: stored
-        for address, stored in before.items()
-        if address not in new
+        for address, stored in stored_by_address.items()
+        if address not in desired_by_address
         and stored.resource.kind != "Run"
         and not is_default_monitor(stored.resource)
         and stored.resource.project in whole_projects
     }
-    affected_addresses = new.keys() | deleted.keys()
-    untouched = (s.resource for address, s in before.items() if address not in affected_addresses)
-    after = [*untouched, *new.values()]
+    affected_addresses = desired_by_address.keys() | deleted_by_address.keys()
+    untouched_resources = (
+        s.resource for address, s in stored_by_address.items() if address not in affected_addresses
+    )
+    new_resources = [*untouched_resources, *desired_by_address.values()]
     stopped_experiments = {
-        stored.resource.address for stored in current if _remains_stopped(stored, new)
+        stored.resource.address
+        for stored in current
+        if _remains_stopped(stored, desired_by_address)
     }
     active_resources = [
-        resource for resource in after if resource.address not in stopped_experiments
+        resource for resource in new_resources if resource.address not in stopped_experiments
     ]
     old_resources = [stored.resource for stored in current]
     visibility = Visibility(caller, old_resources)
-    hidden = {each.address for each in old_resources if not visibility.includes(each)} - new.keys()
-    _check_no_dependents([stored.resource for stored in deleted.values()], active_resources, hidden)
-    library = _check_as_caller(after, stopped_experiments, [*replaced, *old_resources], hidden)
-    check_limits(old_resources, after)
-    check_tiers(old_resources, after)
-    consequences = Consequences(after, sizes or {}, library, hidden)
-    units = UnitCheck(old_resources, after)
+    hidden_addresses = {
+        each.address for each in old_resources if not visibility.includes(each)
+    } - desired_by_address.keys()
+    _check_no_dependents(
+        [stored.resource for stored in deleted_by_address.values()],
+        active_resources,
+        hidden_addresses,
+    )
+    library = _check_as_caller(
+        new_resources, stopped_experiments, [*replaced, *old_resources], hidden_addresses
+    )
+    check_limits(old_resources, new_resources)
+    check_tiers(old_resources, new_resources)
+    consequences = Consequences(new_resources, sizes or {}, library, hidden_addresses)
+    unit_check = UnitCheck(old_resources, new_resources)
     changes, writes = [], list[Put | Delete]()
-    for address, resource in new.items():
-        stored = before.get(address)
-        previous = stored.resource if stored else None
-        change = _plan_change(previous, resource, consequences, units.changes_values(address))
+    for address, resource in desired_by_address.items():
+        stored = stored_by_address.get(address)
+        old_resource = stored.resource if stored else None
+        change = _plan_change(
+            old_resource, resource, consequences, unit_check.changes_values(address)
+        )
         changes.append(change)
         if change.action != UNCHANGED:
             writes.append(Put(resource, stored.version if stored else 0))
-    for stored in deleted.values():
+    for stored in deleted_by_address.values():
         resource = stored.resource
         changes.append(Change(DELETE, resource.kind, resource.name, resource.fingerprint))
         writes.append(Delete(resource.kind, resource.name, stored.version))
-    visible = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
+    visible_resources = [
+        r for r in new_resources if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)
+    ]
     changed_resources = [write.resource for write in writes if isinstance(write, Put)]
     nonempty_tables = {table for table, size in (sizes or {}).items() if size.rows}
     warnings = (
-        *successor_warnings(old_resources, after, nonempty_tables),
-        *retention_warnings(old_resources, after, nonempty_tables),
-        *consequences.warnings(new),
-        *missing_rollout_warnings(after, new),
-        *_duplicate_model_warnings(after, new, hidden),
-        *units.warnings(hidden),
-        *feature_warnings(new.values()),
-        *over_limit_warnings(visible),
+        *successor_warnings(old_resources, new_resources, nonempty_tables),
+        *retention_warnings(old_resources, new_resources, nonempty_tables),
+        *consequences.warnings(desired_by_address),
+        *missing_rollout_warnings(new_resources, desired_by_address),
+        *_duplicate_model_warnings(new_resources, desired_by_address, hidden_addresses),
+        *unit_check.warnings(hidden_addresses),
+        *feature_warnings(desired_by_address.values()),
+        *over_limit_warnings(visible_resources),
         *_shared_storage_warnings(
-            changed_resources, [each for each in after if each.address not in hidden]
+            changed_resources,
+            [each for each in new_resources if each.address not in hidden_addresses],
         ),
     )
     return Plan(tuple(changes), tuple(writes), warnings)
 
 
 def _validate_resources(
-    resources: Sequence[Resource], stopped: Collection[str], old_versions: Sequence[Resource]
+    resources: Sequence[Resource],
+    stopped_experiments: Collection[str],
+    old_versions: Sequence[Resource],
 ) -> Library:
     """Validates the resources and returns their library. Raises DefinitionError on conflicts."""
     library = build_library(resources, old_versions)
     check_fallbacks(resources, library)
     check_chains(resources)
     check_rollouts(resources, library)
-    check_experiments([each for each in resources if each.address not in stopped], library)
+    check_experiments(
+        [each for each in resources if each.address not in stopped_experiments], library
+    )
     return library
 
 
 def _check_as_caller(
     resources: Sequence[Resource],
-    stopped: Collection[str],
+    stopped_experiments: Collection[str],
     old_versions: Sequence[Resource],
-    hidden: Collection[str],
+    hidden_addresses: Collection[str],
 ) -> Library:
     """Validates the resources without revealing hidden resources in error messages."""
     try:
-        return _validate_resources(resources, stopped, old_versions)
+        return _validate_resources(resources, stopped_experiments, old_versions)
     except DefinitionError:
-        if not hidden:
+        if not hidden_addresses:
             raise
-    _validate_resources(_with_dependencies(resources, hidden), stopped, old_versions)
+    _validate_resources(
+        _with_dependencies(resources, hidden_addresses), stopped_experiments, old_versions
+    )
     raise DefinitionError(
         "this change would break a resource in another project that depends on it",
         "Add the new definition under a new name, or ask an operator which projects are affected.",
     )
 
 
-def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -> list[Resource]:
+def _with_dependencies(
+    resources: Sequence[Resource], hidden_addresses: Collection[str]
+) -> list[Resource]:
     """Returns the visible resources and their transitive dependencies."""
-    by_address = {each.address: each for each in resources}
-    included = by_address.keys() - hidden
-    visible = [by_address[address] for address in included]
-    deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden)
-    callers = [each for each in visible if each.kind in ("Chain", "Deployment")]
-    included |= {each.address for each in deployments if dependents_of(each, callers)}
-    stack = list(included)
+    resources_by_address = {each.address: each for each in resources}
+    included_addresses = resources_by_address.keys() - hidden_addresses
+    visible_resources = [resources_by_address[address] for address in included_addresses]
+    deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden_addresses)
+    callers = [each for each in visible_resources if each.kind in ("Chain", "Deployment")]
+    included_addresses |= {each.address for each in deployments if dependents_of(each, callers)}
+    stack = list(included_addresses)
     while stack:
-        dependencies = (dependencies_of(by_address[stack.pop()]) & by_address.keys()) - included
-        included |= dependencies
+        dependencies = (
+            dependencies_of(resources_by_address[stack.pop()]) & resources_by_address.keys()
+        ) - included_addresses
+        included_addresses |= dependencies
         stack += dependencies
-    return [each for each in resources if each.address in included]
+    return [each for each in resources if each.address in included_addresses]
 
 
 def _duplicate_model_warnings(
-    resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
+    resources: Sequence[Resource],
+    changed_addresses: Collection[str],
+    hidden_addresses: Collection[str],
 ) -> Iterator[str]:
     """Yields a warning if a changed deployment serves the same model name as another deployment."""
-    by_model: dict[str, list[str]] = {}
+    addresses_by_model: dict[str, list[str]] = {}
     for deployment in sorted(
         (r for r in resources if r.kind == "Deployment"), key=lambda r: r.name
     ):
-        by_model.setdefault(deployment.spec.get("model") or deployment.spec["family"], []).append(
-            deployment.address
-        )
-    for model, addresses in by_model.items():
-        if len(addresses) > 1 and any(address in touched for address in addresses):
+        addresses_by_model.setdefault(
+            deployment.spec.get("model") or deployment.spec["family"], []
+        ).append(deployment.address)
+    for model, addresses in addresses_by_model.items():
+        if len(addresses) > 1 and any(address in changed_addresses for address in addresses):
             first, *others = (
-                "a deployment in another project" if a in hidden else a for a in addresses
+                "a deployment in another project" if a in hidden_addresses else a for a in addresses
             )
             suffix = f" and {len(others) - 1:,} more" if others[1:] else ""
             yield (
@@ -239,49 +271,68 @@ def _shared_storage_warnings(
     """Yields warnings for new or changed sources that use another project's table or stream."""
     projects: dict[tuple[str, str], set[str]] = {}
     for source in (each for each in resources if each.kind == "Source" and each.project):
-        for space, name in defined_names(source):
-            projects.setdefault((space, name), set()).add(source.project)
+        for namespace, name in defined_names(source):
+            projects.setdefault((namespace, name), set()).add(source.project)
     for source in (each for each in changed_resources if each.kind == "Source" and each.project):
-        for space, name in defined_names(source):
-            other_projects = sorted(projects[space, name] - {source.project})
-            if space in (TABLE, STREAM) and other_projects:
+        for namespace, name in defined_names(source):
+            other_projects = sorted(projects[namespace, name] - {source.project})
+            if namespace in (TABLE, STREAM) and other_projects:
                 yield (
-                    f"{source.address} shares the {space} {name} with project "
+                    f"{source.address} shares the {namespace} {name} with project "
                     f"{', '.join(other_projects)}: each can read and change the other's rows. "
-                    f"Rename the {space} to avoid this."
+                    f"Rename the {namespace} to avoid this."
                 )
 
 
-def _remains_stopped(stored: StoredResource, new: Mapping[str, Resource]) -> bool:
+def _remains_stopped(stored: StoredResource, desired_by_address: Mapping[str, Resource]) -> bool:
     """Whether ``stored`` is a stopped experiment that the plan leaves unchanged."""
     resource = stored.resource
-    return has_stopped(stored) and new.get(resource.address, resource).is_equivalent_to(resource)
+    return has_stopped(stored) and desired_by_address.get(
+        resource.address, resource
+    ).is_equivalent_to(resource)
 
 
 def _check_no_dependents(
-    deleted: Sequence[Resource], after: Sequence[Resource], hidden: Collection[str]
+    deleted_resources: Sequence[Resource],
+    remaining_resources: Sequence[Resource],
+    hidden_addresses: Collection[str],
 ) -> None:
-    for resource in deleted:
-        if dependents := dependents_of(resource, after):
+    for resource in deleted_resources:
+        if dependents := dependents_of(resource, remaining_resources):
             raise DefinitionError(
                 f"{resource.address} was removed from its project "
-                f"but is still required by {list_dependents(dependents, hidden)}",
+                f"but is still required by {list_dependents(dependents, hidden_addresses)}",
                 "Restore the resource, or remove its dependents too.",
             )
 
 
 def _plan_change(
-    before: Resource | None, after: Resource, consequences: Consequences, has_new_units: bool
+    old_resource: Resource | None,
+    new_resource: Resource,
+    consequences: Consequences,
+    has_new_units: bool,
 ) -> Change:
-    if before is None:
-        effects = consequences.describe_create(after)
-        return Change(CREATE, after.kind, after.name, "", after.fingerprint, effects)
-    action, effects = UNCHANGED if before.is_identical_to(after) else TEXT, ()
-    if before.project != after.project:
-        effects = (f"moves from project {before.project!r} to {after.project!r}",)
-    if not before.is_equivalent_to(after) or (has_new_units and action == TEXT):
-        action, effects = MEANING, (*effects, *consequences.describe_update(before, after))
-    return Change(action, after.kind, after.name, before.fingerprint, after.fingerprint, effects)
+    if old_resource is None:
+        effects = consequences.describe_create(new_resource)
+        return Change(
+            CREATE, new_resource.kind, new_resource.name, "", new_resource.fingerprint, effects
+        )
+    action, effects = UNCHANGED if old_resource.is_identical_to(new_resource) else TEXT, ()
+    if old_resource.project != new_resource.project:
+        effects = (f"moves from project {old_resource.project!r} to {new_resource.project!r}",)
+    if not old_resource.is_equivalent_to(new_resource) or (has_new_units and action == TEXT):
+        action, effects = (
+            MEANING,
+            (*effects, *consequences.describe_update(old_resource, new_resource)),
+        )
+    return Change(
+        action,
+        new_resource.kind,
+        new_resource.name,
+        old_resource.fingerprint,
+        new_resource.fingerprint,
+        effects,
+    )
 
 
 __all__ = [

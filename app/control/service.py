@@ -123,18 +123,22 @@ class ControlService:
 
         Raises Conflict if a remaining resource depends on any of them.
         """
-        deleted = [self.catalog.get(*address) for address in addresses]
-        deleted_addresses = {stored.resource.address for stored in deleted}
-        others = [s.resource for s in self.catalog.list() if not has_stopped(s)]
-        remaining = [resource for resource in others if resource.address not in deleted_addresses]
-        for resource in (stored.resource for stored in deleted):
-            if dependents := dependents_of(resource, remaining):
+        deleted_resources = [self.catalog.get(*address) for address in addresses]
+        deleted_addresses = {stored.resource.address for stored in deleted_resources}
+        active_resources = [s.resource for s in self.catalog.list() if not has_stopped(s)]
+        remaining_resources = [
+            resource for resource in active_resources if resource.address not in deleted_addresses
+        ]
+        for resource in (stored.resource for stored in deleted_resources):
+            if dependents := dependents_of(resource, remaining_resources):
                 message = f"{resource.address} is needed by {', '.join(dependents)}"
                 raise Conflict(message, "Delete the dependent resources first.")
-        check_tiers(others, remaining)  # deleting a Project resets its tier to the default
-        deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted]
+        check_tiers(
+            active_resources, remaining_resources
+        )  # deleting a Project resets its tier to the default
+        deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted_resources]
         self.catalog.write(deletes, actor, reason)
-        return [to_resource_document(stored) for stored in deleted]
+        return [to_resource_document(stored) for stored in deleted_resources]
 
     def create_version(self, draft: Mapping[str, Any]) -> dict[str, Any]:
         """Registers a model version and assigns it the next version number."""
@@ -181,22 +185,29 @@ class ControlService:
 
     def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
         """Rolls back a deployment by reverting its alias or pinned version."""
-        stored = self.catalog.get("Deployment", name)
-        progress = progress_from_status(stored.status)
-        spec = DeploymentSpec.model_validate(stored.resource.spec)
-        last_good = progress.previous if progress.target == progress.serving else progress.serving
-        if last_good is None or progress.target is None:
+        deployment = self.catalog.get("Deployment", name)
+        progress = progress_from_status(deployment.status)
+        spec = DeploymentSpec.model_validate(deployment.resource.spec)
+        last_good_version = (
+            progress.previous if progress.target == progress.serving else progress.serving
+        )
+        if last_good_version is None or progress.target is None:
             raise Conflict(f"Deployment/{name} has no previous version", "Nothing was changed.")
-        result: UndoneRollout = {"from": progress.target.version, "to": last_good.version}
+        result: UndoneRollout = {"from": progress.target.version, "to": last_good_version.version}
         audit_data = {"order": "undo", "reason": reason}
         self.catalog.order("Deployment", name, lambda status, _: status, actor, audit_data)
         if isinstance(spec.reference, str):
-            move = (spec.family, spec.reference, last_good.version, progress.target.version)
-            self.gallery.move_alias(*move, actor=actor, reason=reason)
+            alias_move = (
+                spec.family,
+                spec.reference,
+                last_good_version.version,
+                progress.target.version,
+            )
+            self.gallery.move_alias(*alias_move, actor=actor, reason=reason)
         else:
-            pinned_spec = {**stored.resource.spec, "version": last_good.version}
-            new_resource = replace(stored.resource, spec=pinned_spec)
-            self.catalog.write([Put(new_resource, stored.version)], actor, reason)
+            pinned_spec = {**deployment.resource.spec, "version": last_good_version.version}
+            new_resource = replace(deployment.resource, spec=pinned_spec)
+            self.catalog.write([Put(new_resource, deployment.version)], actor, reason)
         return result
 
     def end_experiment(
@@ -216,16 +227,16 @@ class ControlService:
     ) -> ResourceDocument:
         """Sets new traffic fractions for a running experiment's arms."""
 
-        def update_shares(status: Status, now: int) -> Status:
+        def update_fractions(status: Status, now: int) -> Status:
             state = stored_experiment_state(status)
             if state.phase != RUNNING:
                 raise Conflict(f"Experiment/{name} is not running", "Nothing was changed.")
-            updated = replace(state, adapted=(*state.adapted, (now, tuple(shares))))
-            return to_experiment_status(updated, status, now)
+            new_state = replace(state, adapted=(*state.adapted, (now, tuple(shares))))
+            return to_experiment_status(new_state, status, now)
 
         data = {"order": "adapt", "reason": why}
         return to_resource_document(
-            self.catalog.order("Experiment", name, update_shares, actor, data)
+            self.catalog.order("Experiment", name, update_fractions, actor, data)
         )
 
     def note(
@@ -256,29 +267,37 @@ class ControlService:
 
         ``rules`` maps each of the monitor's rules to a (triggered, reason) pair.
         """
-        before, latest = self.catalog.get("Monitor", name), deserialize_status(status)
+        monitor, check_status = self.catalog.get("Monitor", name), deserialize_status(status)
         monitor_conditions = tuple(
-            each.since(before.status, latest.detail["at"]) for each in latest.conditions
+            each.since(monitor.status, check_status.detail["at"])
+            for each in check_status.conditions
         )
-        detail = {**before.status.detail, **latest.detail}
-        new_status = Status(before.generation, latest.phase, monitor_conditions, detail)
+        detail = {**monitor.status.detail, **check_status.detail}
+        new_status = Status(monitor.generation, check_status.phase, monitor_conditions, detail)
         for rule, (was_triggered, reason) in (rules or {}).items():
-            stored = self.catalog.find("Rule", rule)
-            if stored is None:
+            stored_rule = self.catalog.find("Rule", rule)
+            if stored_rule is None:
                 continue  # it was deleted during the check
             condition = Condition(
                 ACTED if was_triggered else WAITED, True, DRIFT, f"Monitor/{name}: {reason}"
             )
-            conditions = stored.status.with_conditions(latest.detail["at"], condition)
-            self.catalog.set_status("Rule", rule, Status(stored.generation, WATCHING, conditions))
+            conditions = stored_rule.status.with_conditions(check_status.detail["at"], condition)
+            self.catalog.set_status(
+                "Rule", rule, Status(stored_rule.generation, WATCHING, conditions)
+            )
         return to_resource_document(self.catalog.set_status("Monitor", name, new_status))
 
     def _plan(
-        self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool
+        self, resources: Sequence[Mapping[str, Any]], whole_projects: Sequence[str], is_undo: bool
     ) -> Plan:
-        desired = [deserialize_resource(data) for data in resources]
+        desired_resources = [deserialize_resource(data) for data in resources]
         return plan_against_catalog(
-            self.catalog, self.gallery, desired, whole, self.sizes(), is_undo=is_undo
+            self.catalog,
+            self.gallery,
+            desired_resources,
+            whole_projects,
+            self.sizes(),
+            is_undo=is_undo,
         )
 
 

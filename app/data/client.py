@@ -119,9 +119,11 @@ class DataMethods(OperationClient):
         if sync:
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
-        work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
+        run_ingest = partial(
+            self._work, loading_operations.ingest, f"ingest {source}", source=source
+        )
         result = ingest_valid_columns(
-            rows, lambda table: work(files={"rows": table}, request=request)
+            rows, lambda table: run_ingest(files={"rows": table}, request=request)
         )
         if not in_cli_command.get():  # a command prints these counts in its summary
             result["remarks"] = [*result.get("remarks", ()), *rejection_remarks(result)]
@@ -266,10 +268,10 @@ class DataMethods(OperationClient):
         every: DurationLike | None = None,
         label_id: str = "",
         project: str | Path | None = None,
-        **more: Any,
+        **options: Any,
     ) -> dict[str, Any]:
-        """Builds a join request. ``more`` holds other request fields and parsing options."""
-        request = {"features": join_names(features), **nest_format_options(more)}
+        """Builds a join request. ``options`` holds other request fields and parsing options."""
+        request = {"features": join_names(features), **nest_format_options(options)}
         request |= {"within": format_duration_arg(within), "labelOn": join_names(label_on) or None}
         request |= {"labelId": label_id or None, "asOf": format_time_arg(as_of)}
         request |= {"from": format_time_arg(since), "until": format_time_arg(until)}

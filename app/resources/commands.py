@@ -108,12 +108,12 @@ def wait(
     from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
 
     kind, name = parse_address(address)
-    fetch = partial(current_client().resource, kind, name)
+    fetch_resource = partial(current_client().resource, kind, name)
     if condition.lower() == DELETED:
         fetch_status = current_client().status if kind == "Deployment" else list
-        wait_until_deleted(fetch, fetch_status, timeout)
+        wait_until_deleted(fetch_resource, fetch_status, timeout)
     else:
-        wait_for(fetch, condition, timeout)
+        wait_for(fetch_resource, condition, timeout)
     say(f"{kind}/{name} is {condition}")
 
 
@@ -146,10 +146,11 @@ def _format_description(resource: ResourceDetails) -> str:
     return f"{as_yaml(_without_events(resource))}\n{_format_history(resource['events'])}"
 
 
-def _format_explanation(data: ResourceExplanation) -> str:
-    status = data["status"]
+def _format_explanation(explanation: ResourceExplanation) -> str:
+    status = explanation["status"]
     lines = [
-        f"{data['kind']}/{data['name']}: {status['phase'] or _missing_status_text(data['kind'])}"
+        f"{explanation['kind']}/{explanation['name']}: "
+        f"{status['phase'] or _missing_status_text(explanation['kind'])}"
     ]
     for condition in status["conditions"]:
         state = "true" if condition["status"] else "false"
@@ -161,7 +162,7 @@ def _format_explanation(data: ResourceExplanation) -> str:
         if condition["operatorMessage"]:
             lines.append(f"    For the operator: {condition['operatorMessage']}")
         lines += [f"    Hint: {condition['hint']}"] if condition["hint"] else []
-    return "\n".join([*lines, _format_history(data["events"])])
+    return "\n".join([*lines, _format_history(explanation["events"])])
 
 
 def _missing_status_text(kind: str) -> str:

@@ -48,13 +48,13 @@ def list_resources(
     limit: Annotated[int, Field(ge=1, le=10_000)] = 1_000,
 ) -> list[ResourceDocument]:
     """Lists the resources of a kind that are visible to the caller, sorted by name."""
-    families = projects_by_family(platform)
+    family_projects = projects_by_family(platform)
     with platform.catalog() as catalog:
-        stored = catalog.list(parse_kind(kind))
+        stored_resources = catalog.list(parse_kind(kind))
     page = []
-    for entry in stored:
-        owner = resource_project(entry.resource, families)
-        projects = projects_under_quota(who, entry.resource) or {owner}
+    for entry in stored_resources:
+        owning_project = resource_project(entry.resource, family_projects)
+        projects = projects_under_quota(who, entry.resource) or {owning_project}
         is_visible = any(project in ("", name) and who.may(Role.VIEWER, name) for name in projects)
         if entry.resource.name > after and is_visible:
             page.append(_document_for_caller(platform, who, entry))
@@ -67,24 +67,29 @@ def list_resources(
 def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDetails:
     """Returns a resource with its status and history."""
     with platform.catalog() as catalog:
-        stored = catalog.get(parse_kind(kind), name)
-        events = history_of(catalog, stored.resource.kind, name)
-    return {**_document_for_caller(platform, who, stored), "events": visible_events(who, events)}
+        stored_resource = catalog.get(parse_kind(kind), name)
+        events = history_of(catalog, stored_resource.resource.kind, name)
+    return {
+        **_document_for_caller(platform, who, stored_resource),
+        "events": visible_events(who, events),
+    }
 
 
 def _document_for_caller(
-    platform: Platform, who: Identity, stored: StoredResource
+    platform: Platform, identity: Identity, stored_resource: StoredResource
 ) -> ResourceDocument:
     """Builds a resource's document for a caller. Quota usage covers only visible projects."""
-    if stored.resource.kind == "Quota":
-        quota = with_usage(platform, stored)
-        usage = filter_visible(quota.status.detail["used"], who, lambda row: row["project"])
+    if stored_resource.resource.kind == "Quota":
+        quota = with_usage(platform, stored_resource)
+        usage = filter_visible(quota.status.detail["used"], identity, lambda row: row["project"])
         status = replace(quota.status, detail={**quota.status.detail, "used": usage})
         return to_resource_document(replace(quota, status=status))
-    document = to_resource_document(current_state(platform, stored))
+    document = to_resource_document(current_state(platform, stored_resource))
     for condition in document["status"]["conditions"]:
         if condition["hint"]:
-            condition["hint"] = adapt_hint_to_role(who, condition["hint"], stored.resource.project)
+            condition["hint"] = adapt_hint_to_role(
+                identity, condition["hint"], stored_resource.resource.project
+            )
     return document
 
 
@@ -100,46 +105,46 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedRe
     )
     _check_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
-    with control(platform, _LOCK_HOLDER) as commands:
+    with control(platform, _LOCK_HOLDER) as control_plane:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
-        commands.ask("delete", arguments)
+        control_plane.ask("delete", arguments)
     return {"deleted": resource.address, "warnings": warnings}
 
 
 def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
     with platform.catalog() as catalog:
         sources = catalog.resources("Source")
-    others = [each for each in sources if each.name != source.name]
-    return list(retention_warnings(sources, others, platform.tables()))
+    other_sources = [each for each in sources if each.name != source.name]
+    return list(retention_warnings(sources, other_sources, platform.tables()))
 
 
-def _check_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
+def _check_hidden_dependents(platform: Platform, identity: Identity, resource: Resource) -> None:
     """Raises Conflict if a resource that the caller cannot see depends on ``resource``.
 
     This runs before the control plane's own check, whose error would reveal the dependent's name.
     """
-    if who.may(Role.VIEWER, EVERYWHERE):
+    if identity.may(Role.VIEWER, EVERYWHERE):
         return
     with platform.catalog() as catalog:
-        others = [stored.resource for stored in catalog.list() if not has_stopped(stored)]
-    visibility = Visibility(who, others)
-    hidden = {each.address for each in others if not visibility.includes(each)}
-    dependents = dependents_of(resource, others)
-    if hidden.intersection(dependents):
+        active_resources = [stored.resource for stored in catalog.list() if not has_stopped(stored)]
+    visibility = Visibility(identity, active_resources)
+    hidden_addresses = {each.address for each in active_resources if not visibility.includes(each)}
+    dependents = dependents_of(resource, active_resources)
+    if hidden_addresses.intersection(dependents):
         raise Conflict(
-            f"{resource.address} is needed by {list_dependents(dependents, hidden)}",
+            f"{resource.address} is needed by {list_dependents(dependents, hidden_addresses)}",
             "Ask an operator which project depends on this resource.",
         )
 
 
-def visible_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
+def visible_events(identity: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
     """Returns the part of a resource's history that the caller may view.
 
     History is cut off at the last event from a project that the caller cannot access.
     """
-    visible: list[ResourceEvent] = []
+    allowed_events: list[ResourceEvent] = []
     for event in events:
-        visible.append(event)
-        if "project" in event and not who.may(Role.VIEWER, event["project"]):
-            visible.clear()
-    return visible
+        allowed_events.append(event)
+        if "project" in event and not identity.may(Role.VIEWER, event["project"]):
+            allowed_events.clear()
+    return allowed_events

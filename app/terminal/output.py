@@ -41,10 +41,10 @@ def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, non
         _show_table(rows, columns)
 
 
-def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
+def show_one(data: Any, output: Output, format_text: Callable[[], str]) -> None:
     """Prints a single result as JSON or YAML, or prints ``text()`` for the table format."""
     if output is Output.table:
-        say(text())
+        say(format_text())
     else:
         _show_data(data, output)
 

@@ -34,12 +34,18 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]
     ) as bar:
         task, estimate_eta = bar.add_task(title, total=None, left=""), EtaEstimator()
 
-        def advance(what: str, done: int, total: int) -> None:
-            eta = estimate_eta(what, done, total)
-            description = escape_controls(f"{title}: {what}")
-            bar.update(task, description=description, completed=done, total=total or None, left=eta)
+        def update_bar(message: str, completed_count: int, total: int) -> None:
+            eta = estimate_eta(message, completed_count, total)
+            description = escape_controls(f"{title}: {message}")
+            bar.update(
+                task,
+                description=description,
+                completed=completed_count,
+                total=total or None,
+                left=eta,
+            )
 
-        yield advance
+        yield update_bar
 
 
 class EtaEstimator:
@@ -53,20 +59,22 @@ class EtaEstimator:
         self._clock = clock
         self._step, self._measured_from, self._initial_count = "", 0.0, 0
 
-    def __call__(self, what: str, done: int, total: int) -> str:
+    def __call__(self, message: str, completed_count: int, total: int) -> str:
         """Returns text such as ``25 of 300, 40 s left``, or "" if the total is unknown."""
-        step = _step_of(what)
+        step = _step_of(message)
         if step != self._step:
             self._step, self._initial_count = step, 0
         if not self._initial_count:
-            self._initial_count, self._measured_from = done, self._clock()
+            self._initial_count, self._measured_from = completed_count, self._clock()
         if not total:
             return ""
-        count_text = f"{done:,} of {total:,}"
-        if not 0 < self._initial_count < done < total:
+        count_text = f"{completed_count:,} of {total:,}"
+        if not 0 < self._initial_count < completed_count < total:
             return count_text
         remaining_s = (
-            (self._clock() - self._measured_from) / (done - self._initial_count) * (total - done)
+            (self._clock() - self._measured_from)
+            / (completed_count - self._initial_count)
+            * (total - completed_count)
         )
         return f"{count_text}, {_format_seconds(remaining_s)} left"
 
@@ -79,24 +87,28 @@ class ProgressLogger:
         self._step, self._started_at, self._printed_at = "", 0.0, 0.0
         self._last_update = ("", 0, 0)
 
-    def __call__(self, what: str, done: int, total: int) -> None:
+    def __call__(self, message: str, completed_count: int, total: int) -> None:
         """Prints a line for each new step, and rate-limited updates within a step."""
-        eta, now, step = self._estimate_eta(what, done, total), self._clock(), _step_of(what)
-        update = (what, done, total)
+        eta, now, step = (
+            self._estimate_eta(message, completed_count, total),
+            self._clock(),
+            _step_of(message),
+        )
+        update = (message, completed_count, total)
         if step != self._step:
             self._step, self._started_at = step, now
         elif update == self._last_update or now < self._printed_at + self._log_interval(now):
             return
         self._printed_at, self._last_update = now, update
-        text = escape_controls(f"{self._title}: {what}{f' ({eta})' if eta else ''}")
+        text = escape_controls(f"{self._title}: {message}{f' ({eta})' if eta else ''}")
         print(text, file=sys.stderr, flush=True)
 
     def _log_interval(self, now: float) -> float:
         return max(_MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION * (now - self._started_at))
 
 
-def _step_of(what: str) -> str:
-    return what.partition(":")[0]
+def _step_of(message: str) -> str:
+    return message.partition(":")[0]
 
 
 def _format_seconds(seconds: float) -> str:

@@ -25,15 +25,17 @@ def with_options(argument: str, options: Mapping[str, Any]) -> Callable[[Command
         ]
 
         @functools.wraps(command)
-        def run(**values: Any) -> None:
-            shared = {name: values.pop(name) for name in options}
-            command(**values, **{argument: {n: v for n, v in shared.items() if v is not None}})
+        def wrapper(**values: Any) -> None:
+            shared_values = {name: values.pop(name) for name in options}
+            command(
+                **values, **{argument: {n: v for n, v in shared_values.items() if v is not None}}
+            )
 
-        run.__signature__ = signature.replace(  # type: ignore[attr-defined]
+        wrapper.__signature__ = signature.replace(  # type: ignore[attr-defined]
             parameters=[param.replace(kind=inspect.Parameter.KEYWORD_ONLY) for param in parameters]
         )
-        run.__annotations__ = {param.name: param.annotation for param in parameters}
-        return run
+        wrapper.__annotations__ = {param.name: param.annotation for param in parameters}
+        return wrapper
 
     return decorate
 

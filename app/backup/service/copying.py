@@ -70,50 +70,50 @@ class BackupCopier:
                     self._copy(self.source / path, path)
 
     def _copy(self, file: Path, path: str) -> None:
-        copy = self.target / path
+        destination = self.target / path
         if path in self.copied:
-            if not _is_database(path) and _is_unchanged(file, copy):
+            if not _is_database(path) and _is_unchanged(file, destination):
                 return
-            copy.unlink()
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        self.copied[path] = self._link_unchanged(file, path, copy) or copy_consistently(
-            file, path, copy
+            destination.unlink()
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        self.copied[path] = self._link_unchanged(file, path, destination) or copy_consistently(
+            file, path, destination
         )
 
-    def _link_unchanged(self, file: Path, path: str, copy: Path) -> CopiedFile | None:
+    def _link_unchanged(self, file: Path, path: str, destination: Path) -> CopiedFile | None:
         """Hard-links a file to its copy in the previous backup; returns None if not possible."""
         if self.earlier is None or path not in self.digests or _is_database(path):
             return None
-        previous = self.earlier / path
+        previous_copy = self.earlier / path
         try:
-            if not _is_unchanged(file, previous):
+            if not _is_unchanged(file, previous_copy):
                 return None
-            os.link(previous, copy)
+            os.link(previous_copy, destination)
         except OSError:  # the file is gone, or the file system has no hard links
             return None
-        return CopiedFile(self.digests[path], copy.stat().st_size, is_new=False)
+        return CopiedFile(self.digests[path], destination.stat().st_size, is_new=False)
 
 
-def copy_consistently(file: Path, path: str, copy: Path) -> CopiedFile:
+def copy_consistently(file: Path, path: str, destination: Path) -> CopiedFile:
     """Takes a consistent copy of a file. ``path`` is relative to the home."""
     is_intact = True
     if _is_database(path):
         try:
-            (_copy_sqlite if path.endswith(".db") else _copy_lmdb)(file, copy)
+            (_copy_sqlite if path.endswith(".db") else _copy_lmdb)(file, destination)
         except (sqlite3.DatabaseError, lmdb.Error) as error:
             if not file.exists():
                 raise FileNotFoundError(file) from error
             if isinstance(error, sqlite3.OperationalError):
                 raise
-            copy.unlink(missing_ok=True)
-            shutil.copy2(file, copy)
+            destination.unlink(missing_ok=True)
+            shutil.copy2(file, destination)
             is_intact = False
     else:
-        shutil.copy2(file, copy)
-    with copy.open("rb") as stream:
+        shutil.copy2(file, destination)
+    with destination.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
         os.fsync(stream.fileno())
-    return CopiedFile(digest, copy.stat().st_size, is_whole=is_intact)
+    return CopiedFile(digest, destination.stat().st_size, is_whole=is_intact)
 
 
 def files_to_back_up(root: Path, name: str) -> Iterator[str]:
@@ -130,9 +130,9 @@ def files_to_back_up(root: Path, name: str) -> Iterator[str]:
             yield from files_to_back_up(root, f"{name}/{path.name}")
 
 
-def _is_unchanged(file: Path, copy: Path) -> bool:
+def _is_unchanged(file: Path, destination: Path) -> bool:
     """Checks whether a file and its copy have the same size and modification time."""
-    file_stat, copy_stat = file.stat(), copy.stat()
+    file_stat, copy_stat = file.stat(), destination.stat()
     return (file_stat.st_size, file_stat.st_mtime_ns) == (copy_stat.st_size, copy_stat.st_mtime_ns)
 
 
@@ -143,21 +143,21 @@ def _is_database(path: str) -> bool:
     )
 
 
-def _copy_sqlite(file: Path, copy: Path) -> None:
+def _copy_sqlite(file: Path, destination: Path) -> None:
     uri = f"{file.absolute().as_uri()}?mode=ro"
     with (
         closing(sqlite3.connect(uri, uri=True, timeout=60)) as source,
-        closing(sqlite3.connect(copy)) as target,
+        closing(sqlite3.connect(destination)) as target,
     ):
         source.backup(target)
         target.execute("PRAGMA journal_mode = DELETE")  # one file, until the next write
 
 
-def _copy_lmdb(file: Path, copy: Path) -> None:
+def _copy_lmdb(file: Path, destination: Path) -> None:
     is_folder = file.name == "data.mdb"
     path = file.parent if is_folder else file
     with lmdb.open(str(path), subdir=is_folder, readonly=True, create=False) as source:
-        source.copy(str(copy.parent if is_folder else copy))
+        source.copy(str(destination.parent if is_folder else destination))
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,10 +175,10 @@ def file_timestamp(timestamp: int) -> str:
 
 
 def write_backup_manifest(
-    folder: Path, manifest: BackupManifest, copied: Mapping[str, CopiedFile]
+    folder: Path, manifest: BackupManifest, copied_files: Mapping[str, CopiedFile]
 ) -> None:
     """Writes the digests in ``sha256sum`` format, then the manifest."""
-    lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied.items()))
+    lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied_files.items()))
     with (folder / DIGESTS_FILE).open("w") as file:
         file.writelines(lines)
     (folder / BACKUP_MANIFEST).write_bytes(

@@ -20,8 +20,8 @@ def undone_erasures(proofs: Path, restored_proofs: Path, backup: Path) -> Iterat
     """Yields the ids of the erasures in ``proofs`` that restoring the backup may undo."""
     digest = content_digest(backup)
     for path in sorted(proofs.glob("*.json")):
-        restored = restored_proofs / path.name
-        if restored.exists() and orjson.loads(restored.read_bytes())["state"] == "done":
+        restored_proof = restored_proofs / path.name
+        if restored_proof.exists() and orjson.loads(restored_proof.read_bytes())["state"] == "done":
             continue
         backups = orjson.loads(path.read_bytes()).get("backups", ())
         if not any(row.get("digest") == digest and not row["left"] for row in backups):

@@ -59,8 +59,10 @@ class Backup:
     elsewhere: tuple[str, ...]
 
 
-def back_up(platform: Platform, folder: Path, keep: int | None, report: ProgressCallback) -> Backup:
-    """Atomically creates a backup in ``folder``, retaining only the latest ``keep`` backups.
+def back_up(
+    platform: Platform, folder: Path, max_backups: int | None, on_progress: ProgressCallback
+) -> Backup:
+    """Atomically creates a backup in ``folder``, retaining only the latest ``max_backups`` backups.
 
     Deletes nothing if a file was damaged, because an older backup may have an intact copy. Raises
     Conflict if another backup to the folder is in progress.
@@ -73,9 +75,9 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Progress
         )
     folder.mkdir(parents=True, exist_ok=True)
     with lock_backup_folder(folder):
-        backup = _create_backup(platform, home, folder, report)
-        if keep is not None and not backup.damaged:
-            for old_backup in list_backups(folder)[:-keep]:
+        backup = _create_backup(platform, home, folder, on_progress)
+        if max_backups is not None and not backup.damaged:
+            for old_backup in list_backups(folder)[:-max_backups]:
                 shutil.rmtree(old_backup)
     return backup
 
@@ -93,60 +95,62 @@ def lock_backup_folder(folder: Path) -> Iterator[None]:
     """Locks a backup folder, and deletes partial backups left by a killed process."""
     lock = WriterLock(folder / ".lock", "tondo backup")
     try:
-        for leftover in folder.glob(f"{PARTIAL_PREFIX}*"):
-            shutil.rmtree(leftover)
+        for partial_backup in folder.glob(f"{PARTIAL_PREFIX}*"):
+            shutil.rmtree(partial_backup)
         yield
     finally:
         lock.release()
 
 
 def _create_backup(
-    platform: Platform, home: Path, folder: Path, report: ProgressCallback
+    platform: Platform, home: Path, folder: Path, on_progress: ProgressCallback
 ) -> Backup:
     now = platform.clock.now()
     destination = folder / file_timestamp(now)
-    staging = folder / f"{PARTIAL_PREFIX}{destination.name}"
-    staging.mkdir(mode=0o700)  # it contains API keys
+    staging_folder = folder / f"{PARTIAL_PREFIX}{destination.name}"
+    staging_folder.mkdir(mode=0o700)  # it contains API keys
     try:
-        (staging / HOME).mkdir()
-        latest = next(reversed(list_backups(folder)), None)
-        digests = read_digests(latest) if latest else {}
-        copier = BackupCopier(home, staging / HOME, latest and latest / HOME, digests)
-        copy_home(platform, copier, report)
-        damaged = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
-        damaged += _integrity_errors(Home(staging / HOME), platform.clock)
+        (staging_folder / HOME).mkdir()
+        latest_backup = next(reversed(list_backups(folder)), None)
+        digests = read_digests(latest_backup) if latest_backup else {}
+        copier = BackupCopier(
+            home, staging_folder / HOME, latest_backup and latest_backup / HOME, digests
+        )
+        copy_home(platform, copier, on_progress)
+        damaged_paths = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
+        damaged_paths += _integrity_errors(Home(staging_folder / HOME), platform.clock)
         manifest = BackupManifest(format_time(now), tuple(_external_data(platform.settings)))
-        write_backup_manifest(staging, manifest, copier.copied)
-        staging.rename(destination)
+        write_backup_manifest(staging_folder, manifest, copier.copied)
+        staging_folder.rename(destination)
     except (OSError, sqlite3.Error) as error:
         raise Unavailable(
             f"the backup failed: {error}", "The partial backup was removed."
         ) from error
     finally:
-        shutil.rmtree(staging, ignore_errors=True)
+        shutil.rmtree(staging_folder, ignore_errors=True)
     copied_files = copier.copied.values()
     return Backup(
         destination,
         files=len(copied_files),
         bytes=sum(each.bytes for each in copied_files),
         new_bytes=sum(each.bytes for each in copied_files if each.is_new),
-        damaged=tuple(damaged),
+        damaged=tuple(damaged_paths),
         elsewhere=manifest.elsewhere,
     )
 
 
-def copy_home(platform: Platform, copier: BackupCopier, report: ProgressCallback) -> None:
+def copy_home(platform: Platform, copier: BackupCopier, on_progress: ProgressCallback) -> None:
     """Creates a consistent copy of the Tondo home directory."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
-    for number, name in enumerate(names):
-        report("files", number, len(names))
+    for index, name in enumerate(names):
+        on_progress("files", index, len(names))
         copier.copy(name, databases=False)
-    report("databases", 0, 0)
+    on_progress("databases", 0, 0)
     for name in filter(names.__contains__, _COPY_ORDER):
         copier.copy(name)
-    has_files = (home.lake / CATALOG).exists()
-    with platform.lake().keeping_files() if has_files else nullcontext():
+    has_lake_catalog = (home.lake / CATALOG).exists()
+    with platform.lake().keeping_files() if has_lake_catalog else nullcontext():
         # The lock ensures that each prediction is copied from either the spool or the lake.
         with lock_spool(home.spool) if home.spool.exists() else nullcontext():
             copier.copy("run/serving.json")
@@ -158,9 +162,9 @@ def copy_home(platform: Platform, copier: BackupCopier, report: ProgressCallback
             copier.copy(name)
 
 
-def _integrity_errors(copy: Home, clock: Clock) -> Iterator[str]:
+def _integrity_errors(copied_home: Home, clock: Clock) -> Iterator[str]:
     """Verifies the audit logs of the catalog and the model registry, and yields any errors."""
-    for path, store_class in ((copy.catalog, Catalog), (copy.gallery, SqliteGallery)):
+    for path, store_class in ((copied_home.catalog, Catalog), (copied_home.gallery, SqliteGallery)):
         try:
             if path.exists():
                 with store_class(path, clock, read_only=True) as store:

@@ -58,7 +58,7 @@ _identity = attrgetter("at", "actor", "action", "kind", "name")
 
 
 def preserve_audit_log(
-    home: Platform, backup: Platform, manifest: BackupManifest
+    platform: Platform, backup: Platform, manifest: BackupManifest
 ) -> list[LostChange]:
     """Copies audit entries written since the backup from the current home to the restored home.
 
@@ -66,29 +66,31 @@ def preserve_audit_log(
     them look genuine. Raises OSError.
     """
     with suppress(*_READ_ERRORS):
-        flush_audit_log(home, is_final=True)
-    log_entries, is_intact = _read_log(home.home.changes)
-    backed_up = Counter(map(_identity, _read_log(backup.home.changes)[0]))
+        flush_audit_log(platform, is_final=True)
+    log_entries, is_intact = _read_log(platform.home.changes)
+    backup_counts = Counter(map(_identity, _read_log(backup.home.changes)[0]))
     store_entries = list[AuditChange]()
-    for read in (_catalog_entries, _registry_entries):
+    for read_entries in (_catalog_entries, _registry_entries):
         with suppress(*_READ_ERRORS):  # the restore report lists unreadable stores
-            backed_up.update(map(_identity, read(backup)))
-            store_entries += read(home)
-    new_changes = list(_missing_changes(log_entries, backed_up))
-    note = (
+            backup_counts.update(map(_identity, read_entries(backup)))
+            store_entries += read_entries(platform)
+    new_changes = list(_missing_changes(log_entries, backup_counts))
+    undo_note = (
         f"{_UNDO_NOTE} "
-        f"{format_time(home.clock.now())}{', except on servers' if manifest.elsewhere else ''}"
+        f"{format_time(platform.clock.now())}{', except on servers' if manifest.elsewhere else ''}"
     )
     entries = sorted(
-        [*new_changes, *_missing_changes(store_entries, backed_up)], key=attrgetter("at")
+        [*new_changes, *_missing_changes(store_entries, backup_counts)], key=attrgetter("at")
     )
-    _append_changes(backup.home.changes, [_mark_undone(each, note) for each in entries])
-    damaged = [] if is_intact else [home.home.changes.name]
-    damaged += _copy_gateway_logs(home, backup)
-    return list(_summarize_changes(new_changes, damaged))
+    _append_changes(backup.home.changes, [_mark_undone(each, undo_note) for each in entries])
+    damaged_logs = [] if is_intact else [platform.home.changes.name]
+    damaged_logs += _copy_gateway_logs(platform, backup)
+    return list(_summarize_changes(new_changes, damaged_logs))
 
 
-def _summarize_changes(new_changes: list[AuditChange], damaged: list[str]) -> Iterator[LostChange]:
+def _summarize_changes(
+    new_changes: list[AuditChange], damaged_logs: list[str]
+) -> Iterator[LostChange]:
     """Yields one report row per subject and action, with the time of the latest change."""
     groups = defaultdict[tuple[str, str, str], list[AuditChange]](list)
     for change in new_changes:
@@ -97,23 +99,25 @@ def _summarize_changes(new_changes: list[AuditChange], damaged: list[str]) -> It
         if change.outcome in _MUTATING_OUTCOMES and is_lost and not is_backup:
             groups[change.kind, change.name, change.action].append(change)
     for (kind, name, action), changes in groups.items():
-        times = f", {len(changes):,} times" if len(changes) > 1 else ""
+        count_suffix = f", {len(changes):,} times" if len(changes) > 1 else ""
         suffix = " (kept)" if kind in _KEY_KINDS else ""
-        yield report_row(kind.lower() or "model", name, f"{action}{times}{suffix}", changes[-1].at)
-    for log in damaged:
+        yield report_row(
+            kind.lower() or "model", name, f"{action}{count_suffix}{suffix}", changes[-1].at
+        )
+    for log in damaged_logs:
         yield report_row("audit log", log, "damaged; some entries exist only in the previous home")
 
 
 def _missing_changes(
-    changes: Iterable[AuditChange], backed_up: Counter[Any]
+    changes: Iterable[AuditChange], backup_counts: Counter[Any]
 ) -> Iterator[AuditChange]:
-    """Yields the changes that are not in ``backed_up``.
+    """Yields the changes that are not in ``backup_counts``.
 
     Compares by content, because positions diverge after a restore.
     """
     for change in changes:
-        if backed_up[_identity(change)]:
-            backed_up[_identity(change)] -= 1
+        if backup_counts[_identity(change)]:
+            backup_counts[_identity(change)] -= 1
         else:
             yield change
 
@@ -138,8 +142,11 @@ def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
     for line in lines:
         try:
             data = orjson.loads(line)
-            expected, previous_hash = chained_line(previous_hash, data["record"])[0], data["hash"]
-            if expected == previous_hash:
+            expected_hash, previous_hash = (
+                chained_line(previous_hash, data["record"])[0],
+                data["hash"],
+            )
+            if expected_hash == previous_hash:
                 changes.append(AuditChange(**data["record"]))
                 continue
         except (ValueError, LookupError, TypeError):
@@ -168,10 +175,12 @@ def _registry_entries(platform: Platform) -> list[AuditChange]:
     return [_to_audit_change(*entry_row(entry)) for entry in entries]
 
 
-def _to_audit_change(at: int, row: AuditedAction) -> AuditChange:
+def _to_audit_change(timestamp: int, row: AuditedAction) -> AuditChange:
     kind, _, name = row["subject"].partition("/") if "/" in row["subject"] else ("", "", "")
     outcome = INTERRUPTED if row["outcome"] == RUNNING else row["outcome"]
-    change = AuditChange(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])
+    change = AuditChange(
+        timestamp, row["actor"], row["action"], kind, name or row["subject"], row["what"]
+    )
     return replace(change, outcome=outcome, reason=row["reason"]).sanitize()
 
 
@@ -190,13 +199,13 @@ def _append_changes(path: Path, changes: list[AuditChange]) -> None:
         os.fsync(file.fileno())
 
 
-def _copy_gateway_logs(home: Platform, backup: Platform) -> Iterator[str]:
+def _copy_gateway_logs(platform: Platform, backup: Platform) -> Iterator[str]:
     """Copies gateway logs that grew since the backup, and yields the names of damaged logs."""
-    for path in sorted(home.home.gateway.parent.glob("audit/*.jsonl")):
-        copy = backup.home.root / path.relative_to(home.home.root)
+    for path in sorted(platform.home.gateway.parent.glob("audit/*.jsonl")):
+        backup_path = backup.home.root / path.relative_to(platform.home.root)
         verdict = verify_audit(path)
         if not verdict.whole:
             yield f"llm/{path.name}"
-        elif not copy.exists() or verdict.records > verify_audit(copy).records:
-            copy.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            shutil.copy2(path, copy)
+        elif not backup_path.exists() or verdict.records > verify_audit(backup_path).records:
+            backup_path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            shutil.copy2(path, backup_path)

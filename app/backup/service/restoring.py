@@ -64,18 +64,20 @@ def restore(
     manifest, home = read_backup_manifest(folder), platform.home.root.absolute()
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
-    staging = home.with_name(f".{home.name}.restoring")
-    shutil.rmtree(staging, ignore_errors=True)
+    staging_folder = home.with_name(f".{home.name}.restoring")
+    shutil.rmtree(staging_folder, ignore_errors=True)
     try:
-        staging.mkdir(mode=0o700, parents=True)
-        copy_and_verify(folder, staging, report)
-        _preserve_api_keys(home, staging)
-        lost_changes = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
-        previous_home = _swap_home(home, staging, platform.clock.now())
+        staging_folder.mkdir(mode=0o700, parents=True)
+        copy_and_verify(folder, staging_folder, report)
+        _preserve_api_keys(home, staging_folder)
+        lost_changes = (
+            _lost_changes(platform, staging_folder, folder, carry_over) if home.exists() else []
+        )
+        previous_home = _swap_home(home, staging_folder, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"failed to restore {home}: {error}", _RESTORE_FAILED_HINT) from error
     finally:
-        shutil.rmtree(staging, ignore_errors=True)
+        shutil.rmtree(staging_folder, ignore_errors=True)
     return RestoreResult(folder, manifest, previous_home, lost_changes)
 
 
@@ -88,8 +90,10 @@ def backup_locations(platform: Platform) -> list[str]:
     """Returns the backup paths and URLs from the audit log, oldest first."""
     changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
     # A failed restore's location may be a typo, or hold someone else's backups.
-    trusted = (c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL))
-    return list(dict.fromkeys(change.what for change in trusted if change.what))
+    trusted_changes = (
+        c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL)
+    )
+    return list(dict.fromkeys(change.what for change in trusted_changes if change.what))
 
 
 @contextmanager
@@ -104,16 +108,16 @@ def audit_failed_restore(platform: Platform, location: str) -> Iterator[None]:
         raise
 
 
-def copy_and_verify(folder: Path, staging: Path, report: ProgressCallback) -> None:
+def copy_and_verify(folder: Path, staging_folder: Path, on_progress: ProgressCallback) -> None:
     """Copies a backup's files. Raises DamagedData if a file is missing or corrupt."""
     digests = read_digests(folder)
-    for number, (path, digest) in enumerate(digests.items()):
-        report("files", number, len(digests))
-        copy = staging / path
-        copy.parent.mkdir(parents=True, exist_ok=True)
+    for index, (path, digest) in enumerate(digests.items()):
+        on_progress("files", index, len(digests))
+        destination = staging_folder / path
+        destination.parent.mkdir(parents=True, exist_ok=True)
         with suppress(FileNotFoundError):
-            shutil.copy2(folder / HOME / path, copy)
-            with copy.open("rb") as file:
+            shutil.copy2(folder / HOME / path, destination)
+            with destination.open("rb") as file:
                 if hashlib.file_digest(file, "sha256").hexdigest() == digest:
                     continue
         raise DamagedData(
@@ -121,17 +125,17 @@ def copy_and_verify(folder: Path, staging: Path, report: ProgressCallback) -> No
         )
 
 
-def _preserve_api_keys(home: Path, staging: Path) -> None:
+def _preserve_api_keys(home: Path, staging_folder: Path) -> None:
     """Preserves the current API keys, because the backup may contain revoked keys."""
     for name in ("keys", "llm/keys.json"):
         if not (home / "keys").exists() and not (home / name).exists():
             continue
-        _remove(staging / name)
+        _remove(staging_folder / name)
         if (home / name).is_dir():
-            shutil.copytree(home / name, staging / name)
+            shutil.copytree(home / name, staging_folder / name)
         elif (home / name).exists():
-            (staging / name).parent.mkdir(exist_ok=True)
-            shutil.copy2(home / name, staging / name)
+            (staging_folder / name).parent.mkdir(exist_ok=True)
+            shutil.copy2(home / name, staging_folder / name)
 
 
 def _remove(path: Path) -> None:
@@ -141,15 +145,15 @@ def _remove(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
-def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
+def _swap_home(home: Path, staging_folder: Path, now: int) -> Path | None:
     """Swaps in the restored home. Returns the old home's new path, or None if it was empty."""
     if not home.exists() or not any(home.iterdir()):
-        staging.rename(home)
+        staging_folder.rename(home)
         return None
     previous_home = home.with_name(f"{home.name}.before-{file_timestamp(now)}")
     home.rename(previous_home)
     try:
-        staging.rename(home)
+        staging_folder.rename(home)
     except OSError:
         previous_home.rename(home)
         raise
@@ -157,13 +161,15 @@ def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
 
 
 def _lost_changes(
-    platform: Platform, copy: Path, backup: Path, merge_audit_log: AuditLogMerger
+    platform: Platform, restored_home: Path, backup: Path, merge_audit_log: AuditLogMerger
 ) -> list[LostChange]:
     """Lists the changes made since the backup, and adds them to the restored audit log.
 
     Unreadable stores are listed too.
     """
-    restored = replace(platform, settings=platform.settings.model_copy(update={"home": copy}))
+    restored_platform = replace(
+        platform, settings=platform.settings.model_copy(update={"home": restored_home})
+    )
     comparisons: dict[str, Callable[[Platform, Platform], Iterator[LostChange]]] = {
         "resources": _lost_resources,
         "registry": _lost_registry_entries,
@@ -174,34 +180,41 @@ def _lost_changes(
     rows: list[LostChange] = []
     for name, compare in comparisons.items():
         try:
-            rows += compare(platform, restored)
+            rows += compare(platform, restored_platform)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(
                 report_row(name, "all", f"unknown, because the data cannot be read: {error}")
             )
-    return [*rows, *merge_audit_log(platform, restored, read_backup_manifest(backup))]
+    return [*rows, *merge_audit_log(platform, restored_platform, read_backup_manifest(backup))]
 
 
-def report_row(what: str, name: str, change: str, at: int | None = None) -> LostChange:
-    """Builds a row of the restore report. ``at`` is in UTC µs."""
-    return {"what": what, "name": name, "change": change, "at": format_time(at) if at else None}
+def report_row(category: str, name: str, change: str, timestamp: int | None = None) -> LostChange:
+    """Builds a row of the restore report. ``timestamp`` is in UTC µs."""
+    return {
+        "what": category,
+        "name": name,
+        "change": change,
+        "at": format_time(timestamp) if timestamp else None,
+    }
 
 
-def _lost_resources(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    with current.catalog() as catalog, restored.catalog() as restored_catalog:
+def _lost_resources(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
+    with live_platform.catalog() as catalog, restored_platform.catalog() as restored_catalog:
         for event in catalog.events(after=restored_catalog.position()):
             yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
-def _lost_registry_entries(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    with current.gallery() as gallery, restored.gallery() as restored_gallery:
+def _lost_registry_entries(
+    live_platform: Platform, restored_platform: Platform
+) -> Iterator[LostChange]:
+    with live_platform.gallery() as gallery, restored_platform.gallery() as restored_gallery:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, restored_gallery).position()):
             yield report_row("model", entry.subject, entry.action, entry.at)
 
 
-def _lost_rows(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    restored_counts = _row_counts(restored.home.lake)
-    for name, rows in _row_counts(current.home.lake).items():
+def _lost_rows(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
+    restored_counts = _row_counts(restored_platform.home.lake)
+    for name, rows in _row_counts(live_platform.home.lake).items():
         if rows != restored_counts.get(name, 0):
             yield report_row("table", name, f"{rows - restored_counts.get(name, 0):+,} rows")
 
@@ -216,38 +229,43 @@ def _row_counts(lake: Path) -> Mapping[str, int]:
     counts = {}
     for name, location in files.items():
         table = orjson.loads(lake.joinpath(*Path(location).parts[-4:]).read_bytes())
-        snapshots = {each["snapshot-id"]: each["summary"] for each in table.get("snapshots", ())}
-        latest = snapshots.get(table.get("current-snapshot-id"), {})
-        counts[name] = int(latest.get("total-records", 0))
+        summaries = {each["snapshot-id"]: each["summary"] for each in table.get("snapshots", ())}
+        latest_summary = summaries.get(table.get("current-snapshot-id"), {})
+        counts[name] = int(latest_summary.get("total-records", 0))
     return counts
 
 
-def _lost_events(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    is_on_server = current.settings.stream.log != "embedded"
+def _lost_events(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
+    is_on_server = live_platform.settings.stream.log != "embedded"
     if is_on_server and any(
-        row["name"].startswith("Source/") for row in _lost_resources(current, restored)
+        row["name"].startswith("Source/")
+        for row in _lost_resources(live_platform, restored_platform)
     ):
         advice = (
             "newer events remain in the log: apply your current sources before running tondo up"
         )
         yield report_row("stream", "all", advice)
-    for stream in sorted(current.home.log.glob("*/partitions")):
+    for stream in sorted(live_platform.home.log.glob("*/partitions")):
         name = stream.parent.name
-        lost_count = _event_count(current, name) - _event_count(restored, name)
+        lost_count = _event_count(live_platform, name) - _event_count(restored_platform, name)
         if lost_count:
             yield report_row("stream", name, f"{lost_count:+,} events")
 
 
 def _event_count(platform: Platform, stream: str) -> int:
     """Returns the total number of events ever appended to a stream."""
-    partitions = platform.home.log / stream / "partitions"
-    if not partitions.exists():
+    partitions_file = platform.home.log / stream / "partitions"
+    if not partitions_file.exists():
         return 0
-    log: Any = platform.event_log(stream, int(partitions.read_text()))
+    log: Any = platform.event_log(stream, int(partitions_file.read_text()))
     with log:
         return sum(log.end(partition) for partition in range(log.partitions))
 
 
-def _lost_erasures(backup: Path, current: Platform, restored: Platform) -> Iterator[LostChange]:
-    for erasure in undone_erasures(current.home.erasures, restored.home.erasures, backup):
+def _lost_erasures(
+    backup: Path, live_platform: Platform, restored_platform: Platform
+) -> Iterator[LostChange]:
+    for erasure in undone_erasures(
+        live_platform.home.erasures, restored_platform.home.erasures, backup
+    ):
         yield report_row("erasure", erasure, "must be repeated: tondo features erase")

@@ -47,7 +47,7 @@ _UNREACHABLE = "not reachable from here: remove old backups"
 
 
 def erase_in_backups(
-    platform: Platform, erase: EraseFunction, report: ProgressCallback
+    platform: Platform, erase: EraseFunction, on_progress: ProgressCallback
 ) -> list[ErasedBackup]:
     """Erases an entity from all reachable backups, and reports any unreachable backups.
 
@@ -58,9 +58,9 @@ def erase_in_backups(
         row
         for location in locations
         for row in (
-            _erase_in_storage(platform, location.rstrip("/"), erase, report)
+            _erase_in_storage(platform, location.rstrip("/"), erase, on_progress)
             if is_storage_url(location)
-            else _erase_in_folder(location, locations, erase, report)
+            else _erase_in_folder(location, locations, erase, on_progress)
         )
     ]
 
@@ -71,7 +71,7 @@ def has_leftovers(row: ErasedBackup) -> bool:
 
 
 def _erase_in_folder(
-    location: str, locations: Collection[str], erase: EraseFunction, report: ProgressCallback
+    location: str, locations: Collection[str], erase: EraseFunction, on_progress: ProgressCallback
 ) -> Iterator[ErasedBackup]:
     folder = to_local_path(location).absolute()
     if not folder.is_dir():
@@ -88,11 +88,11 @@ def _erase_in_folder(
         return
     with lock_backup_folder(folder):
         for backup in list_backups(folder):
-            yield _try_rewrite(str(backup), partial(_rewrite_backup, backup, erase, report))
+            yield _try_rewrite(str(backup), partial(_rewrite_backup, backup, erase, on_progress))
 
 
 def _erase_in_storage(
-    platform: Platform, url: str, erase: EraseFunction, report: ProgressCallback
+    platform: Platform, url: str, erase: EraseFunction, on_progress: ProgressCallback
 ) -> Iterator[ErasedBackup]:
     storage = open_storage(url)
     try:
@@ -102,10 +102,10 @@ def _erase_in_storage(
         return
 
     def rewrite(name: str) -> BackupCleanup:
-        with download_backup(platform, f"{url}/{name}", report) as backup:
-            proof, new = _create_clean_copy(backup, backup.parent, erase, report)
-            if new is not None:
-                replace_remote_backup(storage, backup.name, new, report)
+        with download_backup(platform, f"{url}/{name}", on_progress) as backup:
+            proof, clean_copy = _create_clean_copy(backup, backup.parent, erase, on_progress)
+            if clean_copy is not None:
+                replace_remote_backup(storage, backup.name, clean_copy, on_progress)
         return proof
 
     for name in names:
@@ -121,20 +121,22 @@ def _try_rewrite(backup: str, rewrite: Callable[[], BackupCleanup]) -> ErasedBac
         return {"backup": backup, "rows": None, "left": f"{reason}: remove it"}
 
 
-def _rewrite_backup(backup: Path, erase: EraseFunction, report: ProgressCallback) -> BackupCleanup:
+def _rewrite_backup(
+    backup: Path, erase: EraseFunction, on_progress: ProgressCallback
+) -> BackupCleanup:
     """Rewrites a backup if it contains any of the entity's data."""
     with TemporaryDirectory(dir=backup.parent, prefix=PARTIAL_PREFIX) as scratch:
-        proof, clean_copy = _create_clean_copy(backup, Path(scratch), erase, report)
+        proof, clean_copy = _create_clean_copy(backup, Path(scratch), erase, on_progress)
         if clean_copy is not None:
             # A crash at any point leaves a complete backup. The next run deletes leftovers.
-            new = clean_copy.rename(backup.with_name(clean_copy.name))
+            new_backup = clean_copy.rename(backup.with_name(clean_copy.name))
             backup.rename(Path(scratch, "old"))
-            new.rename(backup)
+            new_backup.rename(backup)
     return proof
 
 
 def _create_clean_copy(
-    backup: Path, scratch: Path, erase: EraseFunction, report: ProgressCallback
+    backup: Path, scratch: Path, erase: EraseFunction, on_progress: ProgressCallback
 ) -> tuple[BackupCleanup, Path | None]:
     """Copies a backup to ``scratch`` with the erased entity's data removed.
 
@@ -142,7 +144,7 @@ def _create_clean_copy(
     """
     home, clean_copy = scratch / "former", scratch / f"{backup.name}-erased"
     home.mkdir()
-    copy_and_verify(backup, home, report)
+    copy_and_verify(backup, home, on_progress)
     platform = platform_at(home)
     proof = erase(platform)
     rows, remaining_data = proof["rows"], "; ".join(proof["left"])
@@ -150,6 +152,6 @@ def _create_clean_copy(
         return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
     (clean_copy / HOME).mkdir(parents=True)
     copier = BackupCopier(home, clean_copy / HOME, None, {})
-    copy_home(platform, copier, report)
+    copy_home(platform, copier, on_progress)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)
     return {"rows": rows, "left": remaining_data, "digest": content_digest(clean_copy)}, clean_copy

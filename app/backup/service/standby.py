@@ -86,12 +86,12 @@ class Standby:
                 with suppress(FileNotFoundError):
                     yield path, _fingerprint(root / path)
 
-    def _copy(self, path: str, remote_sizes: Mapping[str, int], copy: Path) -> CopiedFile:
-        copied = copy_consistently(self._platform.home.root / path, path, copy)
-        if remote_sizes.get(copied.digest) != copy.stat().st_size:
-            self._storage.upload(copy, f"{FILES_PREFIX}/{copied.digest}")
-        copy.unlink()
-        return copied
+    def _copy(self, path: str, remote_sizes: Mapping[str, int], local_copy: Path) -> CopiedFile:
+        copied_file = copy_consistently(self._platform.home.root / path, path, local_copy)
+        if remote_sizes.get(copied_file.digest) != local_copy.stat().st_size:
+            self._storage.upload(local_copy, f"{FILES_PREFIX}/{copied_file.digest}")
+        local_copy.unlink()
+        return copied_file
 
 
 def open_primary_platform(home: str) -> Platform:
@@ -126,20 +126,20 @@ def take_over(home: Home, settings: Settings) -> str:
 
 def _download_standby_copy(home: Home, settings: Settings) -> str:
     storage = _standby_storage(settings)
-    latest = next(iter(list_remote_backups(storage)[-1:]), "")
-    if not latest:
+    latest_backup = next(iter(list_remote_backups(storage)[-1:]), "")
+    if not latest_backup:
         return ""
     for path, digest in parse_digests(
-        (storage.read(f"{latest}/{DIGESTS_FILE}") or b"").decode()
+        (storage.read(f"{latest_backup}/{DIGESTS_FILE}") or b"").decode()
     ).items():
         file = home.root / path
         if not file.exists():
             file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary:
-                temporary.unlink(missing_ok=True)
-                storage.download(f"{FILES_PREFIX}/{digest}", temporary)
-                temporary.chmod(0o600)
-    return latest
+            with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary_path:
+                temporary_path.unlink(missing_ok=True)
+                storage.download(f"{FILES_PREFIX}/{digest}", temporary_path)
+                temporary_path.chmod(0o600)
+    return latest_backup
 
 
 def _standby_storage(settings: Settings) -> Storage:
@@ -148,6 +148,6 @@ def _standby_storage(settings: Settings) -> Storage:
 
 def _fingerprint(file: Path) -> FileFingerprint:
     """Returns the modification time and size of a file and of its write-ahead log, if any."""
-    log = file.with_name(f"{file.name}-wal")
-    stats = [file.stat(), *([log.stat()] if log.exists() else [])]
+    wal_file = file.with_name(f"{file.name}-wal")
+    stats = [file.stat(), *([wal_file.stat()] if wal_file.exists() else [])]
     return tuple((stat.st_mtime_ns, stat.st_size) for stat in stats)

@@ -40,7 +40,7 @@ def to_local_path(location: str) -> Path:
 
 
 def back_up_to_storage(
-    platform: Platform, url: str, keep: int | None, report: ProgressCallback
+    platform: Platform, url: str, max_backups: int | None, on_progress: ProgressCallback
 ) -> Backup:
     """Creates a backup in object storage; see ``back_up``.
 
@@ -51,18 +51,18 @@ def back_up_to_storage(
     lock = WriterLock(platform.home.run / "backup.lock", "tondo backup")
     try:
         with _scratch_folder(platform, "backup") as folder:
-            backup = back_up(platform, folder, None, report)
-            storage, copy = open_storage(url.rstrip("/")), Path(backup.place)
-            new_bytes = _upload(storage, copy, report)
-            if keep is not None and not backup.damaged:
-                prune_remote_backups(storage, keep)
+            backup = back_up(platform, folder, None, on_progress)
+            storage, local_backup = open_storage(url.rstrip("/")), Path(backup.place)
+            new_bytes = _upload(storage, local_backup, on_progress)
+            if max_backups is not None and not backup.damaged:
+                prune_remote_backups(storage, max_backups)
     finally:
         lock.release()
-    return replace(backup, place=f"{url.rstrip('/')}/{copy.name}", new_bytes=new_bytes)
+    return replace(backup, place=f"{url.rstrip('/')}/{local_backup.name}", new_bytes=new_bytes)
 
 
 @contextmanager
-def download_backup(platform: Platform, url: str, report: ProgressCallback) -> Iterator[Path]:
+def download_backup(platform: Platform, url: str, on_progress: ProgressCallback) -> Iterator[Path]:
     """Downloads a backup, or the latest backup under a URL, to a temporary folder.
 
     Raises NotFound if no backup exists at the URL.
@@ -71,17 +71,17 @@ def download_backup(platform: Platform, url: str, report: ProgressCallback) -> I
     with _scratch_folder(platform, "fetched") as scratch:
         folder = scratch / name
         folder.mkdir()
-        for part in (DIGESTS_FILE, BACKUP_MANIFEST):
-            content = root.read(f"{name}/{part}")
+        for file_name in (DIGESTS_FILE, BACKUP_MANIFEST):
+            content = root.read(f"{name}/{file_name}")
             if content is None:
-                raise DamagedData(f"the backup is missing {part}", "Use another backup.")
-            (folder / part).write_bytes(content)
+                raise DamagedData(f"the backup is missing {file_name}", "Use another backup.")
+            (folder / file_name).write_bytes(content)
         digests = read_digests(folder)
-        for number, (path, digest) in enumerate(digests.items()):
-            report("download", number, len(digests))
-            copy = folder / HOME / path
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            root.download(f"{FILES_PREFIX}/{digest}", copy)
+        for index, (path, digest) in enumerate(digests.items()):
+            on_progress("download", index, len(digests))
+            destination = folder / HOME / path
+            destination.parent.mkdir(parents=True, exist_ok=True)
+            root.download(f"{FILES_PREFIX}/{digest}", destination)
         yield folder
 
 
@@ -98,12 +98,12 @@ def _scratch_folder(platform: Platform, name: str) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _upload(storage: Storage, folder: Path, report: ProgressCallback) -> int:
+def _upload(storage: Storage, folder: Path, on_progress: ProgressCallback) -> int:
     """Uploads the missing files, then the manifest. Returns the number of new bytes."""
     sizes = storage.at(FILES_PREFIX).sizes()  # a killed upload leaves an empty file on Azure
     digests, new_bytes = read_digests(folder), 0
-    for number, (path, digest) in enumerate(digests.items()):
-        report("upload", number, len(digests))
+    for index, (path, digest) in enumerate(digests.items()):
+        on_progress("upload", index, len(digests))
         file = folder / HOME / path
         size = file.stat().st_size
         if sizes.get(digest) != size:
@@ -116,15 +116,15 @@ def _upload(storage: Storage, folder: Path, report: ProgressCallback) -> int:
 
 def upload_manifest(storage: Storage, name: str, folder: Path) -> None:
     """Uploads a backup's digests and manifest, which commits the backup."""
-    for part in (DIGESTS_FILE, BACKUP_MANIFEST):
-        storage.write(f"{name}/{part}", (folder / part).read_bytes())
+    for file_name in (DIGESTS_FILE, BACKUP_MANIFEST):
+        storage.write(f"{name}/{file_name}", (folder / file_name).read_bytes())
 
 
 def replace_remote_backup(
-    storage: Storage, name: str, folder: Path, report: ProgressCallback
+    storage: Storage, name: str, folder: Path, on_progress: ProgressCallback
 ) -> None:
     """Replaces a remote backup with a local copy. A complete backup exists at all times."""
-    _upload(storage, folder, report)
+    _upload(storage, folder, on_progress)
     _remove_backup(storage, name)
     upload_manifest(storage, name, folder)
     _remove_backup(storage, folder.name)

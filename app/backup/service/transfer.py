@@ -16,7 +16,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 
 
-def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Path | None:
+def transfer(platform: Platform, on_progress: ProgressCallback, *, back: bool) -> Path | None:
     """Copies tables, models and resources to the configured servers, or ``back`` to the home.
 
     Safe to rerun after an interruption. Returns the folder that the old local files were moved to.
@@ -37,16 +37,16 @@ def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Pat
     )
     local_platform = replace(platform, settings=local_settings)
     if back:
-        _copy(platform, local_platform, report)
+        _copy(platform, local_platform, on_progress)
         return None
-    _copy(local_platform, platform, report)
+    _copy(local_platform, platform, on_progress)
     return _archive_local_files(local_platform.home, local_platform.clock)
 
 
 _SERVER_SETTINGS = ("state", "storage")
 
 
-def _copy(source: Platform, target: Platform, report: ProgressCallback) -> None:
+def _copy(source: Platform, target: Platform, on_progress: ProgressCallback) -> None:
     path = source.home.catalog
     source_db, target_db = source.database(path), target.database(path)
     if not source_db.exists():
@@ -54,23 +54,23 @@ def _copy(source: Platform, target: Platform, report: ProgressCallback) -> None:
     if target_db.exists():
         raise Conflict(f"{target_db} already contains resources", "Use an empty database.")
     with audit_attempt(source, PLATFORM, "state", "transfer", f"to {target_db}"):
-        _copy_data(source, target, report)
+        _copy_data(source, target, on_progress)
         # This comes last: without resources, the target still looks empty.
         copy_catalog(source_db, target_db, source.clock)
 
 
-def _copy_data(source: Platform, target: Platform, report: ProgressCallback) -> None:
+def _copy_data(source: Platform, target: Platform, on_progress: ProgressCallback) -> None:
     artifacts, digests = target.artifacts(), source.artifacts().digests()
-    for number, digest in enumerate(digests):
-        report("models", number, len(digests))
+    for index, digest in enumerate(digests):
+        on_progress("models", index, len(digests))
         artifacts.put(source.artifacts().path(digest))
     if source.has_lake:
-        copy_tables(source, target, lambda name: report(name, 0, 0))
+        copy_tables(source, target, lambda name: on_progress(name, 0, 0))
     for definition in source.library().sources():
         for partition in range(definition.partitions if definition.stream else 0):
             partition_key = str(definition.stream), partition
             target.snapshots(*partition_key).copy_latest_from(source.snapshots(*partition_key))
-    report("registry", 0, 0)
+    on_progress("registry", 0, 0)
     source.copy_gallery(target)
 
 

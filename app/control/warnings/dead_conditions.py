@@ -54,10 +54,10 @@ def dead_condition_warnings(expr: Expr) -> Iterator[str]:
         yield from _unreachable_cases(expr)
 
 
-def _unreachable_cases(choice: Expr) -> Iterator[str]:
+def _unreachable_cases(case_expr: Expr) -> Iterator[str]:
     earlier_cases: list[_Constraint] = []
-    while isinstance(choice, Call) and choice.op == "if":
-        condition, _, choice = choice.args
+    while isinstance(case_expr, Call) and case_expr.op == "if":
+        condition, _, case_expr = case_expr.args
         if is_satisfiable([(condition, True)]) and not is_satisfiable(
             [*earlier_cases, (condition, True)]
         ):
@@ -74,15 +74,20 @@ def is_satisfiable(outcomes: Iterable[_Constraint]) -> bool:
 
     Returns True if satisfiability cannot be determined.
     """
-    by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
+    constraints_by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
     for call, result in (
         constraint for outcome in outcomes for constraint in _implied_constraints(*outcome)
     ):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         if len(subjects) == 1:
-            _, constraints = by_subject.setdefault(structural_key(subjects[0]), (subjects[0], []))
+            _, constraints = constraints_by_subject.setdefault(
+                structural_key(subjects[0]), (subjects[0], [])
+            )
             constraints.append((call, result))
-    return all(_has_solution(subject, constraints) for subject, constraints in by_subject.values())
+    return all(
+        _has_solution(subject, constraints)
+        for subject, constraints in constraints_by_subject.values()
+    )
 
 
 def _implied_constraints(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
@@ -122,8 +127,14 @@ def _has_solution(subject: Expr, constraints: Sequence[tuple[Call, bool]]) -> bo
 
 
 def _evaluate(call: Call, value: Any) -> bool:
-    first, *others = (arg.value if isinstance(arg, Lit) else value for arg in call.args)
-    return first in others if call.op == "is_in" else getattr(operator, call.op)(first, *others)
+    left_operand, *right_operands = (
+        arg.value if isinstance(arg, Lit) else value for arg in call.args
+    )
+    return (
+        left_operand in right_operands
+        if call.op == "is_in"
+        else getattr(operator, call.op)(left_operand, *right_operands)
+    )
 
 
 def _value_range(expr: Expr) -> range | None:

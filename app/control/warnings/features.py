@@ -66,8 +66,13 @@ def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
     columns = view.source.schema or {}
     for name, feature in view.aggregations.items():
         nodes = (node for expr in feature.expressions() for node in walk(expr))
-        choices = (node for node in nodes if isinstance(node, Call) and node.op == "if")
-        values = (arg.value for each in choices for arg in each.args[1:] if isinstance(arg, Lit))
+        conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
+        values = (
+            arg.value
+            for conditional in conditionals
+            for arg in conditional.args[1:]
+            if isinstance(arg, Lit)
+        )
         for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
             yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
 
@@ -82,13 +87,13 @@ def _option_problems(definition: object) -> Iterator[str]:
                 f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features. "
                 "Shorten the windows, or remove ttl=."
             )
-    if isinstance(definition, Source) and isinstance(expect := definition.expect, Expect):
-        if expect.keep and expect.keep != 1:
+    if isinstance(definition, Source) and isinstance(expectations := definition.expect, Expect):
+        if expectations.keep and expectations.keep != 1:
             yield (
-                f"Expect(keep={expect.keep!r}) is read as True, so rows that violate a rule are "
-                "still included. Pass True or False."
+                f"Expect(keep={expectations.keep!r}) is read as True, so rows that violate a rule "
+                "are still included. Pass True or False."
             )
-        for name, rule in expect.rows.items():
+        for name, rule in expectations.rows.items():
             yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
 
 
@@ -184,11 +189,15 @@ def _node_problems(node: Expr) -> Iterator[str]:
             "and count() == 0 before any data is read. Use x.is_null(), col('a') == 'b' or "
             "ref('name') == 0 instead."
         )
-    part = node.args[0]
-    if node.op in ("eq", "ne", "is_in") and isinstance(part, Call) and part.op in CALENDAR_PARTS:
-        values = CALENDAR_PARTS[part.op]
+    operand = node.args[0]
+    if (
+        node.op in ("eq", "ne", "is_in")
+        and isinstance(operand, Call)
+        and operand.op in CALENDAR_PARTS
+    ):
+        values = CALENDAR_PARTS[operand.op]
         for constant in (each for each in constants if each not in values):
             yield (
-                f"compares {part.op}() with {constant!r}, but its values range from {values[0]} to "
-                f"{values[-1]}.{' Monday is 0.' * (part.op == 'weekday')}"
+                f"compares {operand.op}() with {constant!r}, but its values range from "
+                f"{values[0]} to {values[-1]}.{' Monday is 0.' * (operand.op == 'weekday')}"
             )

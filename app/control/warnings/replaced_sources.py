@@ -12,18 +12,22 @@ from tondo.features.durations import FOREVER, duration
 
 
 def successor_warnings(
-    before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Collection[str]
+    old_resources: Sequence[Resource],
+    new_resources: Sequence[Resource],
+    nonempty_tables: Collection[str],
 ) -> Iterator[str]:
     """Warns when a replacement source interprets the stored rows differently."""
-    old, new = _sources_by_name(before), _sources_by_name(after)
-    pairs = {
-        (removed, added)
-        for removed in old.keys() - new.keys()
-        for added in new.keys() - old.keys()
-        if old[removed].table == new[added].table
+    old_sources, new_sources = _sources_by_name(old_resources), _sources_by_name(new_resources)
+    replacements = {
+        (removed_name, added_name)
+        for removed_name in old_sources.keys() - new_sources.keys()
+        for added_name in new_sources.keys() - old_sources.keys()
+        if old_sources[removed_name].table == new_sources[added_name].table
     }
-    for old_name, new_name in sorted(pairs | {*_source_switches(before, after)}):
-        source, successor = old.get(old_name), new.get(new_name)
+    for old_name, new_name in sorted(
+        replacements | {*_source_switches(old_resources, new_resources)}
+    ):
+        source, successor = old_sources.get(old_name), new_sources.get(new_name)
         if source and successor and (source.at or source.table in nonempty_tables):
             for note in retroactive_effects(source, successor):
                 if "keep=" not in note:  # retention_warnings covers retention changes
@@ -31,18 +35,31 @@ def successor_warnings(
 
 
 def retention_warnings(
-    before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Iterable[str]
+    old_resources: Sequence[Resource],
+    new_resources: Sequence[Resource],
+    nonempty_tables: Iterable[str],
 ) -> Iterator[str]:
     """Warns when adding, moving or removing a source shortens a table's retention period."""
-    old, new = _sources_by_name(before), _sources_by_name(after)
-    changed = [name for name in {*old, *new} if old.get(name) != new.get(name)]
-    tables = {sources[name].table for sources in (old, new) for name in changed if name in sources}
-    for name in old.keys() & new.keys():
-        is_shorter = (new[name].keep or FOREVER) < (old[name].keep or FOREVER)
-        if is_shorter and old[name].table == new[name].table:
-            tables.discard(new[name].table)  # already reported as a consequence in the plan
+    old_sources, new_sources = _sources_by_name(old_resources), _sources_by_name(new_resources)
+    changed_names = [
+        name
+        for name in {*old_sources, *new_sources}
+        if old_sources.get(name) != new_sources.get(name)
+    ]
+    tables = {
+        sources[name].table
+        for sources in (old_sources, new_sources)
+        for name in changed_names
+        if name in sources
+    }
+    for name in old_sources.keys() & new_sources.keys():
+        is_shorter = (new_sources[name].keep or FOREVER) < (old_sources[name].keep or FOREVER)
+        if is_shorter and old_sources[name].table == new_sources[name].table:
+            tables.discard(new_sources[name].table)  # already reported as a consequence in the plan
     for table in sorted(tables.intersection(nonempty_tables)):
-        if (retention := _retention(table, new.values())) < _retention(table, old.values()):
+        if (retention := _retention(table, new_sources.values())) < _retention(
+            table, old_sources.values()
+        ):
             yield (
                 f"The next maintenance run will delete rows in {table} older than "
                 f"{duration(retention)}. After this change, that is the longest keep= among the "
@@ -56,17 +73,17 @@ def _sources_by_name(resources: Iterable[Resource]) -> dict[str, Source]:
 
 
 def _source_switches(
-    before: Sequence[Resource], after: Sequence[Resource]
+    old_resources: Sequence[Resource], new_resources: Sequence[Resource]
 ) -> Iterator[tuple[str, str]]:
     """Yields the old and new source name for each view that switches sources."""
-    views = {each.address: each for each in before if each.kind == "FeatureView"}
-    for resource in after:
+    views = {each.address: each for each in old_resources if each.kind == "FeatureView"}
+    for resource in new_resources:
         if views.get(resource.address, resource).spec != resource.spec:
-            old, new = views[resource.address].definition, resource.definition
-            assert isinstance(old, FeatureView)
-            assert isinstance(new, FeatureView)
-            if old.source.name != new.source.name:
-                yield old.source.name, new.source.name
+            old_view, new_view = views[resource.address].definition, resource.definition
+            assert isinstance(old_view, FeatureView)
+            assert isinstance(new_view, FeatureView)
+            if old_view.source.name != new_view.source.name:
+                yield old_view.source.name, new_view.source.name
 
 
 def _retention(table: str, sources: Iterable[Source]) -> int:
@@ -74,7 +91,7 @@ def _retention(table: str, sources: Iterable[Source]) -> int:
 
     Retention is unlimited if the table has no sources or they use different event time columns.
     """
-    readers = [source for source in sources if source.table == table]
-    if len({source.event_time for source in readers}) != 1:
+    table_sources = [source for source in sources if source.table == table]
+    if len({source.event_time for source in table_sources}) != 1:
         return FOREVER
-    return max(source.keep or FOREVER for source in readers)
+    return max(source.keep or FOREVER for source in table_sources)

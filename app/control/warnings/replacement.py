@@ -6,24 +6,29 @@ from tondo.features.values.number_text import score_text
 from tondo.training.gallery import ModelVersion
 
 
-def replacement_warning(version: ModelVersion, replaced: ModelVersion) -> str:
+def replacement_warning(version: ModelVersion, old_version: ModelVersion) -> str:
     """Returns a warning if the versions have different targets or were never compared, or ""."""
-    if version.version == replaced.version:
+    if version.version == old_version.version:
         return ""
-    if version.target and replaced.target and version.target != replaced.target:
+    if version.target and old_version.target and version.target != old_version.target:
         return (
-            f"{version.name} predicts {version.target}, but {replaced.name}, which it replaces, "
-            f"predicts {replaced.target}. Unless the targets are equivalent, the scores are not "
+            f"{version.name} predicts {version.target}, but {old_version.name}, which it replaces, "
+            f"predicts {old_version.target}. Unless the targets are equivalent, the scores are not "
             "comparable, and callers will get predictions with a new meaning."
         )
-    if replaced.version in version.lineage.parents or version.version in replaced.lineage.parents:
+    if (
+        old_version.version in version.lineage.parents
+        or version.version in old_version.lineage.parents
+    ):
         return ""
     new_score, old_score = (
-        "no score" if each.primary is None else f"{each.primary_metric} {score_text(each.primary)}"
-        for each in (version, replaced)
+        "no score"
+        if model_version.primary is None
+        else f"{model_version.primary_metric} {score_text(model_version.primary)}"
+        for model_version in (version, old_version)
     )
     return (
-        f"{version.name} ({new_score}) was never compared with {replaced.name} ({old_score}), "
+        f"{version.name} ({new_score}) was never compared with {old_version.name} ({old_score}), "
         "which it replaces. Each score is from that version's own test set. To evaluate both on "
-        f"the same data, run: tondo models compare {version.name} {replaced.name}"
+        f"the same data, run: tondo models compare {version.name} {old_version.name}"
     )

@@ -21,8 +21,8 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
     if {*old.id_columns} != {*new.id_columns}:
         yield f"event_id= applies to stored rows too: {_describe_deduplication(old, new)}"
     if old.event_time != new.event_time:
-        time = "no event time" if new.has_facts else f"{new.event_time} as their event time"
-        yield f"event_time= applies to stored rows too: they now have {time}"
+        time_phrase = "no event time" if new.has_facts else f"{new.event_time} as their event time"
+        yield f"event_time= applies to stored rows too: they now have {time_phrase}"
     if _availability_text(old) != _availability_text(new):
         yield (
             "available_at= applies to stored rows too: their availability is now based on "
@@ -40,26 +40,32 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
         )
     if old.before_image != new.before_image:
         effects = {old.before_image: "count as events", new.before_image: "are subtracted"}
-        rows = (f"rows with {flag} = true now {text}" for flag, text in effects.items() if flag)
-        yield f"before_image= applies to stored rows too: {', and '.join(rows)}"
+        row_notes = (
+            f"rows with {flag} = true now {text}" for flag, text in effects.items() if flag
+        )
+        yield f"before_image= applies to stored rows too: {', and '.join(row_notes)}"
     if new.keep is not None and new.keep < (old.keep or FOREVER):
         yield f"keep= applies to stored rows too: rows older than {duration(new.keep)} are deleted"
     elif old.keep is not None and old.keep != new.keep:
         yield f"changing keep= does not restore rows deleted after {duration(old.keep)}"
     if new.at is not None:
-        before, after = old.format.given(), new.format.given()
-        for name in (name for name in {**before, **after} if before.get(name) != after.get(name)):
+        old_format, new_format = old.format.given(), new.format.given()
+        for name in (
+            name
+            for name in {**old_format, **new_format}
+            if old_format.get(name) != new_format.get(name)
+        ):
             yield f"{name}= applies to stored rows too: all of {new.table} will be reparsed"
 
 
 def _describe_deduplication(old: Source, new: Source) -> str:
-    before, after = ", ".join(old.id_columns), ", ".join(new.id_columns)
-    if not after:
-        return f"rows with the same {before} are no longer deduplicated"
-    note = f"rows with the same {after} now count only once"
-    if not before:
+    old_ids, new_ids = ", ".join(old.id_columns), ", ".join(new.id_columns)
+    if not new_ids:
+        return f"rows with the same {old_ids} are no longer deduplicated"
+    note = f"rows with the same {new_ids} now count only once"
+    if not old_ids:
         return note
-    return f"{note}, and rows are no longer deduplicated by {before}"
+    return f"{note}, and rows are no longer deduplicated by {old_ids}"
 
 
 def _availability_text(source: Source) -> str:
@@ -68,8 +74,10 @@ def _availability_text(source: Source) -> str:
     return "their arrival time" if source.available_at == APPENDED else source.available_at
 
 
-def _describe_lateness(old: int | None, new: int | None) -> str:
-    if new is not None and (old is None or new < old):
-        return f"rows that arrived more than {duration(new)} late are now excluded"
-    limit = "" if new is None else f", if they were at most {duration(new)} late"
-    return f"rows that were excluded as late are now included{limit}"
+def _describe_lateness(old_lateness: int | None, new_lateness: int | None) -> str:
+    if new_lateness is not None and (old_lateness is None or new_lateness < old_lateness):
+        return f"rows that arrived more than {duration(new_lateness)} late are now excluded"
+    limit_clause = (
+        "" if new_lateness is None else f", if they were at most {duration(new_lateness)} late"
+    )
+    return f"rows that were excluded as late are now included{limit_clause}"

@@ -21,16 +21,20 @@ def topic_warnings(definition: object) -> Iterator[str]:
 
 
 def _event_id_warnings(source: Source) -> Iterator[str]:
-    ids = set(source.id_columns)
-    if ids and source.partitions > 1 and ids.isdisjoint({"kafka.key", "kafka.partition"}):
+    id_columns = set(source.id_columns)
+    if (
+        id_columns
+        and source.partitions > 1
+        and id_columns.isdisjoint({"kafka.key", "kafka.partition"})
+    ):
         yield (
             f"source {source.name}: duplicate event_id values in different topic partitions are "
             "counted twice online until the next materialization. Unless duplicates always "
             "have the same Kafka key, use partitions=1"
         )
-    if "kafka.offset" in ids and "kafka.partition" not in ids:
+    if "kafka.offset" in id_columns and "kafka.partition" not in id_columns:
         yield f"source {source.name}: offsets are per partition. Add kafka.partition to event_id"
-    if ids and source.before_image and source.before_image not in ids:
+    if id_columns and source.before_image and source.before_image not in id_columns:
         yield (
             f"source {source.name}: an update's before and after rows need different ids. For "
             f"Debezium, add {source.before_image} and the database log position, such as "
@@ -53,12 +57,14 @@ def _before_image_warnings(view: FeatureView) -> Iterator[str]:
 
 
 def _ordering_warnings(view: FeatureView) -> Iterator[str]:
-    order_sensitive = [
-        name for name, each in view.aggregations.items() if each.kind in ("first", "last")
+    order_sensitive_features = [
+        name
+        for name, aggregation in view.aggregations.items()
+        if aggregation.kind in ("first", "last")
     ]
-    if order_sensitive and view.source.sequence is None:
+    if order_sensitive_features and view.source.sequence is None:
         yield (
             f"view {view.name}: messages with the same {view.source.event_time} may be ordered by "
-            f"value, not by topic offset, which affects {', '.join(order_sensitive)}. Add "
+            f"value, not by topic offset, which affects {', '.join(order_sensitive_features)}. Add "
             f'"kafka.offset": int to the schema of {view.source.name}, and sequence="kafka.offset"'
         )

@@ -47,14 +47,18 @@ class UnitCheck:
     seconds.
     """
 
-    def __init__(self, before: Sequence[Resource], after: Sequence[Resource]) -> None:
-        new = {r.address: d for r in after if (d := r.definition) is not None}
-        specs = {r.address: r.spec for r in after if r.address in new}
-        changed = [r for r in before if r.address in new and r.spec != specs[r.address]]
-        self._applied = {r.address: r.definition for r in changed}
+    def __init__(
+        self, old_resources: Sequence[Resource], new_resources: Sequence[Resource]
+    ) -> None:
+        new_definitions = {r.address: d for r in new_resources if (d := r.definition) is not None}
+        specs = {r.address: r.spec for r in new_resources if r.address in new_definitions}
+        changed_resources = [
+            r for r in old_resources if r.address in new_definitions and r.spec != specs[r.address]
+        ]
+        self._applied = {r.address: r.definition for r in changed_resources}
         self._new, self._old = (
-            _DefinitionIndex.of(new),
-            _DefinitionIndex.of({**new, **self._applied}),
+            _DefinitionIndex.of(new_definitions),
+            _DefinitionIndex.of({**new_definitions, **self._applied}),
         )
 
     def changes_values(self, address: str) -> bool:
@@ -63,11 +67,15 @@ class UnitCheck:
         The view's fingerprint misses this change if the unit is inferred from another view or from
         a schemaless source.
         """
-        old, new = self._applied.get(address), self._new.by_address.get(address)
-        if not isinstance(old, _View) or not isinstance(new, _View):
+        old_definition, new_definition = (
+            self._applied.get(address),
+            self._new.by_address.get(address),
+        )
+        if not isinstance(old_definition, _View) or not isinstance(new_definition, _View):
             return False
         return bool(
-            self._old.convert_units(old).fingerprint != self._new.convert_units(new).fingerprint
+            self._old.convert_units(old_definition).fingerprint
+            != self._new.convert_units(new_definition).fingerprint
         )
 
     def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
@@ -75,17 +83,20 @@ class UnitCheck:
         for address, definition in self._new.by_address.items():
             if address in hidden:
                 continue
-            planned = self._new.findings(definition)
-            applied = self._old.findings(self._applied.get(address))
-            for name in {**applied, **planned}:
-                old, new = applied.get(name, Findings()), planned.get(name, Findings())
-                yield from _feature_warnings(f"{address}: {name}", old, new)
+            planned_by_name = self._new.findings(definition)
+            applied_by_name = self._old.findings(self._applied.get(address))
+            for name in {**applied_by_name, **planned_by_name}:
+                old_findings, new_findings = (
+                    applied_by_name.get(name, Findings()),
+                    planned_by_name.get(name, Findings()),
+                )
+                yield from _feature_warnings(f"{address}: {name}", old_findings, new_findings)
             if isinstance(definition, FeatureService):
                 yield from self._default_warnings(address, definition)
-            for name, length in _durations(definition):
-                if _is_too_short(length):
+            for name, duration_us in _durations(definition):
+                if _is_too_short(duration_us):
                     yield (
-                        f"{address}: {name} is only {duration(length)}, because a bare number "
+                        f"{address}: {name} is only {duration(duration_us)}, because a bare number "
                         "means microseconds. Use seconds(), hours() or days()."
                     )
 
@@ -128,33 +139,46 @@ def bare_number_warnings(definition: Any) -> Iterator[str]:
 
     Call this before serialization, after which bare numbers and durations look the same.
     """
-    for name, length in _durations(definition):
+    for name, duration_us in _durations(definition):
         is_window = name not in ("fresh", *_DURATION_FIELDS)
-        is_bare = isinstance(length, BareNumber) if is_window else not is_duration(length)
-        if is_bare and is_round_in_another_unit(length) and not _is_too_short(length):
+        is_bare_number = (
+            isinstance(duration_us, BareNumber) if is_window else not is_duration(duration_us)
+        )
+        if (
+            is_bare_number
+            and is_round_in_another_unit(duration_us)
+            and not _is_too_short(duration_us)
+        ):
             yield (
                 f"{type(definition).__name__}/{definition.name}: {name} is only "
-                f"{duration(length)}, because a bare number such as {length} means microseconds. "
-                f"{duration_hint(length)}"
+                f"{duration(duration_us)}, because a bare number such as {duration_us} "
+                f"means microseconds. {duration_hint(duration_us)}"
             )
 
 
-def _is_too_short(length: int) -> bool:
-    if length > MINUTE and length % SECOND in (1, SECOND - 1):  # ±1 µs shifts an open bound
+def _is_too_short(duration_us: int) -> bool:
+    if duration_us > MINUTE and duration_us % SECOND in (
+        1,
+        SECOND - 1,
+    ):  # ±1 µs shifts an open bound
         return False
-    return length > 1 and bool(length % MILLISECOND or lacks_unit(int(length)))
+    return duration_us > 1 and bool(duration_us % MILLISECOND or lacks_unit(int(duration_us)))
 
 
-def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Iterator[str]:
+def _feature_warnings(
+    subject: str, old_findings: Findings, new_findings: Findings
+) -> Iterator[str]:
     """Yields a feature's unit warnings, including at most one warning about constants."""
-    yield from (f"{subject} {warning}" for warning in planned.warnings)
-    duration_values = {each.value for each in planned.constants if isinstance(each, DurationLit)}
+    yield from (f"{subject} {warning}" for warning in new_findings.warnings)
+    duration_values = {
+        each.value for each in new_findings.constants if isinstance(each, DurationLit)
+    }
     suspect_values = [
-        number for number in _bare_numbers(planned.constants) if _looks_like_micros(number)
+        number for number in _bare_numbers(new_findings.constants) if _looks_like_micros(number)
     ]
     corrected_values = [
         n
-        for n in _bare_numbers(applied.constants)
+        for n in _bare_numbers(old_findings.constants)
         if n / SECOND in duration_values or _looks_like_micros(n)
     ]
     if suspect_values:
@@ -165,10 +189,10 @@ def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Ite
             "affected models."
         )
     elif corrected_values:
-        change = "Fix the definition, then" if planned.warnings else "This change corrects it;"
+        advice = "Fix the definition, then" if new_findings.warnings else "This change corrects it;"
         yield (
             f"{subject}, as applied, combines seconds with {duration(round(corrected_values[0]))} "
-            f"in microseconds, so its values are wrong. {change} materialize the view and "
+            f"in microseconds, so its values are wrong. {advice} materialize the view and "
             "retrain the affected models."
         )
 
@@ -197,12 +221,12 @@ def _looks_like_micros(number: float) -> bool:
 
 
 def _durations(definition: Any) -> Iterator[tuple[str, int]]:
-    expect = getattr(definition, "expect", None)
-    if isinstance(expect, Expect) and expect.fresh:
-        yield "fresh", expect.fresh
+    expectations = getattr(definition, "expect", None)
+    if isinstance(expectations, Expect) and expectations.fresh:
+        yield "fresh", expectations.fresh
     for name in _DURATION_FIELDS:
-        if length := getattr(definition, name, None):
-            yield name, length
+        if duration_us := getattr(definition, name, None):
+            yield name, duration_us
     if isinstance(definition, FeatureView):
         for name, aggregation in definition.aggregations.items():
             if aggregation.window is not None:
@@ -256,8 +280,8 @@ class _DefinitionIndex:
     def _input_units(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
             return _source_units(view.source)
-        reads = {read for expr in view.features.values() for read in read_features(expr)}
-        return Units(view.request, self.quantities(reads, (*path, view.name)))
+        feature_refs = {ref for expr in view.features.values() for ref in read_features(expr)}
+        return Units(view.request, self.quantities(feature_refs, (*path, view.name)))
 
     def _units(self, view: _View, path: tuple[str, ...]) -> Units:
         units = self._input_units(view, path)

@@ -173,10 +173,10 @@ def _format_values(data: OnlineValues) -> str:
 def _format_ingest_result(result: IngestResult) -> str:
     if result["nothingToDo"]:
         return f"nothing to do: {result['table']} already contains these files (--again reloads)"
-    rules = result.get("brokenRules", {})
+    broken_rules = result.get("brokenRules", {})
     rejections = {
-        "with a future timestamp": result["refused"] - sum(rules.values()),
-        **{f"violating rule {name!r}": count for name, count in rules.items()},
+        "with a future timestamp": result["refused"] - sum(broken_rules.values()),
+        **{f"violating rule {name!r}": count for name, count in broken_rules.items()},
         "malformed": result["malformed"],
         "too late": result.get("late", 0),
         "in conflict with stored rows": result.get("conflicting", 0),
@@ -188,8 +188,8 @@ def _format_ingest_result(result: IngestResult) -> str:
     skipped_note += (
         f"; {result['duplicates']:,} more had a duplicate id" if result.get("duplicates") else ""
     )
-    if skipped := result.get("skipped"):
-        skipped_note += f"; skipped {format_count(len(skipped), 'file')} already loaded"
+    if skipped_files := result.get("skipped"):
+        skipped_note += f"; skipped {format_count(len(skipped_files), 'file')} already loaded"
     rows = format_count(result["rows"], "row")
     return f"{rows} into {result['table']}{replaced_note}{rejected_note}{skipped_note}"
 

@@ -74,9 +74,9 @@ def publish(output: OutputOption = Output.table) -> None:
     }
     tables = current_client().publish()
     show_list(tables, columns, output, none="The catalog is up to date.")
-    problems = [row for row in tables if row["problem"]]
-    if problems:
-        note(f"Hint: {problems[0]['hint']}")
+    failed_tables = [row for row in tables if row["problem"]]
+    if failed_tables:
+        note(f"Hint: {failed_tables[0]['hint']}")
         raise typer.Exit(1)
 
 

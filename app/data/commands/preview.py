@@ -62,7 +62,7 @@ def preview(
         say(f"\n{data['expect']}")
 
 
-def _format_cell(row: int, column: PreviewedColumn) -> str:
+def _format_cell(row_index: int, column: PreviewedColumn) -> str:
     values = column["values"]
-    text = "" if row >= len(values) or values[row] is None else str(values[row])
+    text = "" if row_index >= len(values) or values[row_index] is None else str(values[row_index])
     return text if len(text) <= _MAX_CELL_CHARS else f"{text[: _MAX_CELL_CHARS - 1]}…"

@@ -139,11 +139,11 @@ def create(
         name: _parse_period(name, text)
         for name, text in parse_pairs(split or [], "--split").items()
     }
-    shares = {
+    fractions = {
         name: _parse_percent(name, text)
         for name, text in parse_pairs(share or [], "--share").items()
     }
-    options = {"splits": periods, "shares": shares, **rows, **written}
+    options = {"splits": periods, "shares": fractions, **rows, **written}
     result = current_client().create_training_set(options.pop("spine", None), features, **options)
     for text in result["remarks"]:
         note(text)
@@ -194,8 +194,8 @@ def rebuild(
 
 
 def _parse_period(name: str, text: str) -> tuple[str | None, str | None]:
-    start, dots, end = text.partition("..")
-    if not dots:
+    start, separator, end = text.partition("..")
+    if not separator:
         message = f"--split {name}={text} is not a valid time range"
         raise Usage(message, "For example: --split train=..2013-10-01T00:00Z.")
     return start or None, end or None
@@ -210,9 +210,9 @@ def _parse_percent(name: str, text: str) -> float:
 
 
 def _format_join_summary(result: JoinSummary) -> str:
-    as_of = f", as of {result['asOf']}" if result["asOf"] else ""
+    as_of_note = f", as of {result['asOf']}" if result["asOf"] else ""
     rows, features = (
         format_count(result["rows"], "row"),
         format_count(result["features"], "feature"),
     )
-    return f"{rows} with {features} into {result['out']}{as_of}"
+    return f"{rows} with {features} into {result['out']}{as_of_note}"

@@ -49,13 +49,13 @@ def stats(
 
 def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
     """Formats statistics as a title and a table with one histogram per feature."""
-    span = " to ".join(
+    time_range = " to ".join(
         dict.fromkeys(
             [format_short_time(statistics["start"]), format_short_time(statistics["until"])]
         )
     )
     title = f"{format_count(statistics['rows'], 'event')} from {statistics['table']}"
-    title += f", {span}" if statistics["rows"] else ""
+    title += f", {time_range}" if statistics["rows"] else ""
     stale_note = (
         "" if statistics.get("current", True) else "; the view's definition has changed since then"
     )
@@ -64,26 +64,26 @@ def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
 
 
 def _format_row(feature: FeatureValueStatistics) -> list[str]:
-    distinct = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
+    distinct_cell = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
     median = (feature["quantiles"] or {}).get("0.5")
     numbers = (feature["minimum"], median, feature["mean"], feature["maximum"])
     number_cells = [_format_number(number, feature["dtype"]) for number in numbers]
-    missing = _format_percent(feature["missing"], feature["rows"])
+    missing_cell = _format_percent(feature["missing"], feature["rows"])
     return [
         feature["feature"],
         feature["dtype"],
-        missing,
-        distinct,
+        missing_cell,
+        distinct_cell,
         *number_cells,
         _format_distribution(feature),
     ]
 
 
-def _format_percent(part: int, total: int) -> str:
+def _format_percent(count: int, total: int) -> str:
     """Formats a percentage, without ever rounding to 0% or 100%."""
-    if part in (0, total):
-        return f"{part / total:.0%}" if total else "-"
-    fraction = part / total
+    if count in (0, total):
+        return f"{count / total:.0%}" if total else "-"
+    fraction = count / total
     return "<0.1%" if fraction < 0.001 else ">99.9%" if fraction > 0.999 else f"{fraction:.1%}"
 
 
@@ -97,13 +97,14 @@ def _format_number(number: float | None, dtype: str) -> str:
 
 def _format_distribution(feature: FeatureValueStatistics) -> str:
     """Summarizes a feature's distribution as a sparkline, top values or list lengths."""
-    rows, parts = feature["rows"], []
+    row_count, parts = feature["rows"], []
     if feature["counts"]:
         parts.append(render_sparkline(feature["counts"]))
     if feature["nan"]:
-        parts.append(f"NaN {_format_percent(feature['nan'], rows)}")
+        parts.append(f"NaN {_format_percent(feature['nan'], row_count)}")
     parts += [
-        f"{_format_value(v)} {_format_percent(n, rows)}" for v, n in (feature["frequent"] or [])[:3]
+        f"{_format_value(v)} {_format_percent(n, row_count)}"
+        for v, n in (feature["frequent"] or [])[:3]
     ]
     if items := feature.get("items"):  # older releases did not store this field
         parts.append(f"items: {' to '.join(str(n) for n in dict.fromkeys(items))}")

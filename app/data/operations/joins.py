@@ -116,17 +116,17 @@ def rebuild_set(
 
 
 def _plan_join(
-    platform: Platform, who: Identity, request: Rows
+    platform: Platform, identity: Identity, request: Rows
 ) -> tuple[ServicePlan, retrieval.JoinOptions]:
-    library = build_caller_library(platform, who, request.definitions)
+    library = build_caller_library(platform, identity, request.definitions)
     plan = resolve_caller_plan(
-        platform, who, library, request.features, is_applied=not request.definitions
+        platform, identity, library, request.features, is_applied=not request.definitions
     )
     options = retrieval.JoinOptions(
         spine=_resolve_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
-        label=_resolve_label(platform, who, library, plan, request),
+        label=_resolve_label(platform, identity, library, plan, request),
         drop=request.unlabelled == "drop",
         as_of=None if request.as_of is None else read_as_of(request.as_of),
         format=request.written.format,
@@ -135,7 +135,7 @@ def _plan_join(
 
 
 def _resolve_label(
-    platform: Platform, who: Identity, library: Library, plan: ServicePlan, request: Rows
+    platform: Platform, identity: Identity, library: Library, plan: ServicePlan, request: Rows
 ) -> Label | None:
     if not request.label:
         label_options = {
@@ -152,13 +152,13 @@ def _resolve_label(
             "--label-on and --label-id specify different columns",
             "Use --label-on for the first label after each row, or --label-id for the latest.",
         )
-    ref = scope_to_caller(platform, who).resolve_label(request.label)
+    ref = scope_to_caller(platform, identity).resolve_label(request.label)
     source = ref.partition(":")[0]
-    with mask_not_found(who, "Label", request.label):
+    with mask_not_found(identity, "Label", request.label):
         library.source(source)
         if not request.definitions:
             with platform.catalog() as catalog:
-                check_readable(catalog, who, {f"Source/{source}"})
+                check_readable(catalog, identity, {f"Source/{source}"})
     horizon = read_duration(request.within or _DEFAULT_LABEL_HORIZON)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())
@@ -186,8 +186,8 @@ def _resolve_spine(request: Rows) -> Path | DateRange:
 def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
     periods: dict[str, Split] = {}
     for name, period in request.splits.items():
-        start, dots, end = period.partition("..")
-        if not dots:
+        start, separator, end = period.partition("..")
+        if not separator:
             message = f"split {name}={period} is not a valid time range"
             raise Usage(message, "For example: train=..2013-10-01T00:00Z.")
         periods[name] = (parse_optional_time(start), parse_optional_time(end))
@@ -199,12 +199,15 @@ def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]
     if not all(map(math.isfinite, request.shares.values())):
         raise Usage("split percentages must be finite numbers", "Use percentages, such as fit=80.")
     if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
-        percents = ", ".join(f"{name}={share * 100:g}" for name, share in request.shares.items())
-        raise Usage(
-            "split sizes must be percentages, not fractions that add up to 1", f"Use {percents}."
+        percent_list = ", ".join(
+            f"{name}={share * 100:g}" for name, share in request.shares.items()
         )
-    thousandths = {name: round(percent * 10) for name, percent in request.shares.items()}
-    return {**periods, **entity_splits(keys, thousandths)}
+        raise Usage(
+            "split sizes must be percentages, not fractions that add up to 1",
+            f"Use {percent_list}.",
+        )
+    bucket_counts = {name: round(percent * 10) for name, percent in request.shares.items()}
+    return {**periods, **entity_splits(keys, bucket_counts)}
 
 
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)

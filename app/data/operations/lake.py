@@ -46,12 +46,12 @@ def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first."""
-    caller, table = scope_to_caller(platform, who), table.replace(ESCAPED_SLASH, "/")
-    table = batch_table(platform, caller.project, table) or table
+    caller_platform, table = scope_to_caller(platform, who), table.replace(ESCAPED_SLASH, "/")
+    table = batch_table(platform, caller_platform.project, table) or table
     if who.may(Role.VIEWER, EVERYWHERE):
-        return lake.history(platform, caller.called(TABLE, table))
+        return lake.history(platform, caller_platform.called(TABLE, table))
     with suppress(BadInput, NotFound):  # their messages can name other projects' tables
-        name = caller.called(TABLE, table)
+        name = caller_platform.called(TABLE, table)
         if table_filter(platform, who)(name):
             return lake.history(platform, name)
     raise NotFound(f"table {table!r} not found", "List the tables: tondo lake list")

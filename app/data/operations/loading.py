@@ -75,14 +75,14 @@ def ingest(
     if request.definitions:  # custom definitions could point the source at any table
         require_role(who, Role.OPERATOR, EVERYWHERE)
     with usage():
-        span = ALL_TIME if request.replace == "all" else None
+        replace_range = ALL_TIME if request.replace == "all" else None
         if request.replace not in (None, "all"):
-            span = read_span(str(request.replace))
-        if request.sync and (span or request.stream or request.again):
+            replace_range = read_span(str(request.replace))
+        if request.sync and (replace_range or request.stream or request.again):
             raise BadInput(
                 "sync cannot be combined with replace, stream or again", "Pass only sync."
             )
-        if span is not None and request.stream:
+        if replace_range is not None and request.stream:
             raise BadInput(
                 "stream cannot be combined with replace", "Remove either stream or replace."
             )
@@ -91,7 +91,7 @@ def ingest(
         build_caller_library(platform, who, request.definitions),
         source,
         [Path(file) for file in request.rows],
-        span=span,
+        span=replace_range,
         stream=request.stream,
         again=request.again,
         sync=request.sync,

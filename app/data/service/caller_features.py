@@ -20,36 +20,38 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import service_of
 
 
-def build_caller_library(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
+def build_caller_library(platform: Platform, identity: Identity, definitions: list[Any]) -> Library:
     """Builds a feature library from the request's definitions, or from the applied definitions."""
     if not definitions:
         return platform.library()
-    resources = resolve_resources(platform, who, definitions)
+    resources = resolve_resources(platform, identity, definitions)
     with platform.catalog() as catalog:
-        replaced = catalog.replaced("FeatureView")
-    visible = [each for each in replaced if who.may(Role.VIEWER, each.project)]
-    library = build_library(resources, visible)
+        superseded_views = catalog.replaced("FeatureView")
+    visible_views = [each for each in superseded_views if identity.may(Role.VIEWER, each.project)]
+    library = build_library(resources, visible_views)
     return platform.with_table_schemas(library)
 
 
 def resolve_caller_plan(
-    platform: Platform, who: Identity, library: Library, features: str, is_applied: bool = True
+    platform: Platform, identity: Identity, library: Library, features: str, is_applied: bool = True
 ) -> ServicePlan:
     """Resolves features to a plan. Features the caller cannot read are reported as not found."""
-    with mask_not_found(who, "Features", features):
-        refs = scope_to_caller(platform, who).resolve_features(features)
+    with mask_not_found(identity, "Features", features):
+        refs = scope_to_caller(platform, identity).resolve_features(features)
         service = service_of(library, refs)
         if is_applied:
             services = () if ":" in refs else (f"FeatureService/{refs}",)
             with platform.catalog() as catalog:
                 check_readable(
-                    catalog, who, {*services, *dependencies_of(resource_from_definition(service))}
+                    catalog,
+                    identity,
+                    {*services, *dependencies_of(resource_from_definition(service))},
                 )
         return resolve(library, service)
 
 
-def check_readable(catalog: Catalog, who: Identity, addresses: Iterable[str]) -> None:
+def check_readable(catalog: Catalog, identity: Identity, addresses: Iterable[str]) -> None:
     """Raises NotFound unless the caller can read all of the resources."""
     permissions = ChangePermissions(catalog.resources(*DEFINITIONS, "Project"))
-    if not all(who.may(role, project) for role, project in permissions.reading(addresses)):
+    if not all(identity.may(role, project) for role, project in permissions.reading(addresses)):
         raise NotFound("resource not found")

@@ -33,21 +33,23 @@ def expired_join_remarks(
     spine: Path,
     time_column: str,
     snapshots: Mapping[str, int],
-    labels: Source | None = None,
+    label_source: Source | None = None,
 ) -> Iterator[str]:
     """Yields warnings for joined rows whose features or labels depend on expired source rows."""
 
-    def remarks(source: Source, cutoff: int, complete_from: Mapping[str, int]) -> Iterator[str]:
-        counts = dict.fromkeys(complete_from, 0)
+    def source_warnings(
+        source: Source, cutoff: int, earliest_times: Mapping[str, int]
+    ) -> Iterator[str]:
+        counts = dict.fromkeys(earliest_times, 0)
         for part in spine_parts(spine, plan, time_column):
             times = micros(spine_column(part, time_column, "time").drop_null())
-            for name, start in complete_from.items():
+            for name, start in earliest_times.items():
                 counts[name] += int((times < start).sum())
         if names := [name for name, count in counts.items() if count]:
             yield (
                 f"{_incomplete_message(source, cutoff, names)} in "
                 f"{rows_text(max(counts.values()))}. "
-                f"{_remedy_hint(source, complete_from.values())}"
+                f"{_remedy_hint(source, earliest_times.values())}"
             )
 
     lake = platform.lake()
@@ -55,23 +57,24 @@ def expired_join_remarks(
         if (
             cutoff := _retention_cutoff(lake, view.source, snapshots.get(view.source.table))
         ) is not None:
-            yield from remarks(
+            yield from source_warnings(
                 view.source, cutoff, _earliest_complete_times(view, cutoff, plan.lag)
             )
     if (
-        labels
-        and (cutoff := _retention_cutoff(lake, labels, snapshots.get(labels.table))) is not None
+        label_source
+        and (cutoff := _retention_cutoff(lake, label_source, snapshots.get(label_source.table)))
+        is not None
     ):
-        yield from remarks(labels, cutoff, {"the label": cutoff})
+        yield from source_warnings(label_source, cutoff, {"the label": cutoff})
 
 
 def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
     """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
     if (cutoff := _retention_cutoff(platform.lake(), view.source, None)) is not None:
-        complete_from = _earliest_complete_times(view, cutoff)
-        if names := [name for name, start in complete_from.items() if at < start]:
-            remedy = _remedy_hint(view.source, complete_from.values())
-            yield f"{_incomplete_message(view.source, cutoff, names)}. {remedy}"
+        earliest_times = _earliest_complete_times(view, cutoff)
+        if names := [name for name, start in earliest_times.items() if at < start]:
+            hint = _remedy_hint(view.source, earliest_times.values())
+            yield f"{_incomplete_message(view.source, cutoff, names)}. {hint}"
 
 
 def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:
@@ -94,14 +97,14 @@ def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None
 
 def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
     """Maps each aggregation to the earliest query time that is unaffected by expired rows."""
-    starts = {}
+    earliest_times = {}
     for name, aggregation in view.aggregations.items():
         start = _NEVER  # possible once keep= has been removed from the source
         if (window := aggregation.window) is not None:
             hop = hop_of(window, view.hop)
             start = -(-cutoff // hop) * hop + window + lag
-        starts[f"{view.name}:{name}"] = start
-    return starts
+        earliest_times[f"{view.name}:{name}"] = start
+    return earliest_times
 
 
 def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
@@ -111,7 +114,7 @@ def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
     )
 
 
-def _remedy_hint(source: Source, starts: Iterable[int]) -> str:
-    if (start := max(starts)) < _NEVER:
+def _remedy_hint(source: Source, earliest_times: Iterable[int]) -> str:
+    if (start := max(earliest_times)) < _NEVER:
         return f"Values are complete from {format_time(start)} onward."
     return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

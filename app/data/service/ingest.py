@@ -103,10 +103,10 @@ def ingest_source(
     with load_lock(quota):
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, required_columns)
-        remarks: Sequence[str] = ()
+        sync_warnings: Sequence[str] = ()
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
-            action, remarks, files = _prepare_sync(
+            action, sync_warnings, files = _prepare_sync(
                 platform.lake(), platform.clock, library, source, files, command, options
             )
             span, again = ALL_TIME if action == "replace" else None, action == "update"
@@ -124,9 +124,11 @@ def ingest_source(
                     platform.lake(), source, files, span, readers=readers, **options
                 )
     result = _ingest_result(report, source)
-    has_several_files = len(data_files(files)) > 1 if files else False
-    load_remarks = _load_warnings(platform, library, source, report, span, again, has_several_files)
-    result["remarks"] += [*remarks, *load_remarks]
+    has_multiple_files = len(data_files(files)) > 1 if files else False
+    load_warnings = _load_warnings(
+        platform, library, source, report, span, again, has_multiple_files
+    )
+    result["remarks"] += [*sync_warnings, *load_warnings]
     if source.has_facts and report.replaced and _source_views(library, source):
         result["remarks"].append(
             f"{source.table} has no event times, so its new rows apply to all times, including "
@@ -173,49 +175,58 @@ def _load_warnings(
     library: Library,
     source: Source,
     report: IngestReport,
-    span: TimeRange | None,
-    again: bool,
-    has_several_files: bool,
+    replace_range: TimeRange | None,
+    is_reload: bool,
+    has_multiple_files: bool,
 ) -> list[str]:
     """Returns warnings about new rows that features will ignore or count twice."""
     if not (report.rows and report.snapshot):
         return []
     lake, views = platform.lake(), _source_views(library, source)
-    snapshots = [each.id for each in lake.history(source.table).snapshots]
-    previous = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
+    snapshot_ids = [each.id for each in lake.history(source.table).snapshots]
+    previous_snapshot = dict(zip(snapshot_ids[1:], snapshot_ids, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
-        where = range_conditions(source, span) if span else ()
-        read = added_rows(lake, source.table, previous, report.snapshot, where)
+        where = range_conditions(source, replace_range) if replace_range else ()
+        read_new_rows = added_rows(lake, source.table, previous_snapshot, report.snapshot, where)
         typed_source = with_table_schema(source, lake)
-        remarks = list(review(read, typed_source, views))
-        remarks += missing_ids(typed_source, lake, report.snapshot)
-        remarks += rule_constant_remarks(typed_source, read, report.broken_rules, lake)
-        remarks += _shared_table_warnings(library, source)
+        warnings = list(review(read_new_rows, typed_source, views))
+        warnings += missing_ids(typed_source, lake, report.snapshot)
+        warnings += rule_constant_remarks(typed_source, read_new_rows, report.broken_rules, lake)
+        warnings += _shared_table_warnings(library, source)
         if not source.has_facts:
             aggregated_columns = {
                 n for v in views for each in v.aggregations.values() for n in each.columns()
             }
             columns = [name for name in typed_source.given_columns if name in aggregated_columns]
-            remarks += missing_values(read, typed_source, columns, lake, report.snapshot)
+            warnings += missing_values(read_new_rows, typed_source, columns, lake, report.snapshot)
         # Views only read the latest fact per key, so duplicate facts are harmless.
-        if has_several_files and not (source.id_columns or again or (source.has_facts and views)):
-            remarks += overlap_remarks(read, typed_source)
-        flag = typed_source.before_image
-        if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
-            all_rows = added_rows(lake, source.table, None, report.snapshot)
-            remarks += before_image_remarks(all_rows, typed_source, views)
-        if not previous or span:
-            return remarks
+        if has_multiple_files and not (
+            source.id_columns or is_reload or (source.has_facts and views)
+        ):
+            warnings += overlap_remarks(read_new_rows, typed_source)
+        before_image_column = typed_source.before_image
+        if before_image_column and any(
+            pc.any(rows[before_image_column]).as_py()
+            for rows in read_new_rows([before_image_column])
+        ):
+            read_all_rows = added_rows(lake, source.table, None, report.snapshot)
+            warnings += before_image_remarks(read_all_rows, typed_source, views)
+        if not previous_snapshot or replace_range:
+            return warnings
 
-        def read_previous(where: Sequence[Condition] = ()) -> LoadReader:
-            return added_rows(lake, source.table, None, previous, where)
+        def previous_rows_reader(where: Sequence[Condition] = ()) -> LoadReader:
+            return added_rows(lake, source.table, None, previous_snapshot, where)
 
-        with lake.reading(source.table, previous):
+        with lake.reading(source.table, previous_snapshot):
             if source.has_facts:
-                remarks += stale_value_remarks(read, read_previous(), typed_source, views)
-            if not (source.event_id or again or report.doubled):
-                remarks += reload_remarks(read, read_previous, typed_source, views, report.rows)
-        return remarks
+                warnings += stale_value_remarks(
+                    read_new_rows, previous_rows_reader(), typed_source, views
+                )
+            if not (source.event_id or is_reload or report.doubled):
+                warnings += reload_remarks(
+                    read_new_rows, previous_rows_reader, typed_source, views, report.rows
+                )
+        return warnings
 
 
 def _shared_table_warnings(library: Library, source: Source) -> list[str]:
@@ -243,12 +254,12 @@ def parse_request_row(
     plan: ServicePlan, keys: Mapping[str, str], fields: Mapping[str, str]
 ) -> dict[str, Any]:
     """Parses entity keys and request fields from strings into the plan's types."""
-    parts = (
+    field_groups = (
         ("entity key", keys, plan.key_columns),
         ("request field", fields, plan.request_columns),
     )
     row: dict[str, Any] = {}
-    for kind, raw_values, dtypes in parts:
+    for kind, raw_values, dtypes in field_groups:
         _reject_unknown(kind, raw_values, dtypes, plan.name)
         row |= {n: parse_typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
     return row
@@ -268,8 +279,8 @@ def _validate_fields(
     kind: str, values: Mapping[str, Any], dtypes: Mapping[str, DType], service: str
 ) -> dict[str, Any]:
     _reject_unknown(kind, values, dtypes, service)
-    expected = [field(name, dtypes[name]) for name in values]
-    return read_fields(expected, to_json_values(values), kind)
+    expected_fields = [field(name, dtypes[name]) for name in values]
+    return read_fields(expected_fields, to_json_values(values), kind)
 
 
 def _reject_unknown(

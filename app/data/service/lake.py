@@ -79,8 +79,8 @@ def maintain(
     settings = platform.settings.lake
     retention = Retention(settings.snapshots_h * HOUR, settings.days * DAY)
     targets = [name for name in names if only in (None, name)]
-    for number, name in enumerate(targets):
-        advance(name, number, len(targets))
+    for index, name in enumerate(targets):
+        advance(name, index, len(targets))
         rules = RetentionRules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
             retention_plan = plan_retention(
@@ -119,15 +119,15 @@ def referenced_snapshots(platform: Platform) -> frozenset[int]:
 
 
 def _summarize_table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
-    latest = snapshots[-1] if snapshots else None
+    latest_snapshot = snapshots[-1] if snapshots else None
     return {
         "table": name,
-        "rows": latest.rows if latest else 0,
-        "bytes": latest.bytes if latest else 0,
-        "files": latest.files if latest else 0,
+        "rows": latest_snapshot.rows if latest_snapshot else 0,
+        "bytes": latest_snapshot.bytes if latest_snapshot else 0,
+        "files": latest_snapshot.files if latest_snapshot else 0,
         "snapshots": len(snapshots),
         "tags": sum(len(snapshot.tags) for snapshot in snapshots),
-        "changedAt": format_time(latest.at) if latest else None,
+        "changedAt": format_time(latest_snapshot.at) if latest_snapshot else None,
     }
 
 

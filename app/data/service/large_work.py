@@ -41,19 +41,21 @@ def ingest_files(
     connect(cluster)
     from tondo.features.on_ray import ingest_on_ray
 
-    read_locally = bool(nodes_without_home(platform.home))  # some nodes cannot read the files
-    return ingest_on_ray(platform.lake_location, source, files, is_here=read_locally, **options)
+    must_read_locally = bool(nodes_without_home(platform.home))  # some nodes cannot read the files
+    return ingest_on_ray(
+        platform.lake_location, source, files, is_here=must_read_locally, **options
+    )
 
 
 def create_join(
-    platform: Platform, advance: ProgressCallback | None = None, as_of: int | None = None
+    platform: Platform, on_progress: ProgressCallback | None = None, as_of: int | None = None
 ) -> Join:
     """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
     cluster, lake = platform.cluster(), platform.lake()
-    join_locally = local_join(lake, advance, as_of)
+    join_locally = local_join(lake, on_progress, as_of)
     if cluster is None:
         return join_locally
-    join_on_cluster = _cluster_join(cluster, platform, advance)
+    join_on_cluster = _cluster_join(cluster, platform, on_progress)
 
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         if rows_to_join(plan, lake, spine) < LARGE_ROWS:
@@ -65,28 +67,30 @@ def create_join(
     return join
 
 
-def _cluster_join(cluster: Cluster, platform: Platform, advance: ProgressCallback | None) -> Join:
+def _cluster_join(
+    cluster: Cluster, platform: Platform, on_progress: ProgressCallback | None
+) -> Join:
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         connect(cluster)
         from tondo.features.on_ray import join_on_ray
 
-        options |= {"progress": advance, "exchange": platform.exchange()}
+        options |= {"progress": on_progress, "exchange": platform.exchange()}
         return join_on_ray(plan, platform.lake_location, spine, out=out, **options)
 
     return join
 
 
 def select_runner(
-    platform: Platform, job: str, rows: int, advance: ProgressCallback
+    platform: Platform, job: str, row_count: int, on_progress: ProgressCallback
 ) -> tuple[Runner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 
     The URL is empty if all tasks can use the local disk.
     """
     cluster = platform.cluster()
-    if cluster is None or rows < LARGE_ROWS:
-        return thread_runner(advance, job=job), ""
+    if cluster is None or row_count < LARGE_ROWS:
+        return thread_runner(on_progress, job=job), ""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
 
-    return RayRunner(job, advance), platform.exchange()
+    return RayRunner(job, on_progress), platform.exchange()

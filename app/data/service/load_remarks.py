@@ -11,18 +11,18 @@ if TYPE_CHECKING:
 
 def skipped_column_remarks(columns: Mapping[str, str]) -> list[str]:
     """Describes the skipped columns, with one line per reason."""
-    reasons: dict[str, list[str]] = {}
+    columns_by_reason: dict[str, list[str]] = {}
     for name, reason in columns.items():
-        reasons.setdefault(reason, []).append(name)
-    return [f"skipped {', '.join(names)}: {reason}" for reason, names in reasons.items()]
+        columns_by_reason.setdefault(reason, []).append(name)
+    return [f"skipped {', '.join(names)}: {reason}" for reason, names in columns_by_reason.items()]
 
 
 def rejection_remarks(result: IngestResult) -> Iterator[str]:
     """Yields a warning if a load sent rows to the dead-letter table."""
-    rules = result.get("brokenRules", {})
+    broken_rules = result.get("brokenRules", {})
     counts = {
-        "with a future timestamp": result.get("refused", 0) - sum(rules.values()),
-        **{f"violating rule {name!r}": count for name, count in rules.items()},
+        "with a future timestamp": result.get("refused", 0) - sum(broken_rules.values()),
+        **{f"violating rule {name!r}": count for name, count in broken_rules.items()},
         "malformed": result.get("malformed", 0),
         "too late": result.get("late", 0),
     }

@@ -22,13 +22,13 @@ def stale_data_warnings(
     clocks = {each.clock for each in library.services() if view.name in service_view_names(each)}
     if clocks == {"replay"}:
         return []
-    names, newest = outdated_features(view, lake, cutoff, now)
-    if not names or newest is None:
+    names, newest_at = outdated_features(view, lake, cutoff, now)
+    if not names or newest_at is None:
         return []
-    age = now - newest
+    age = now - newest_at
     age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _format_age(age)
     return [
-        f"The newest event of {view.source.name} is {age_text} old ({format_time(newest)}), so "
+        f"The newest event of {view.source.name} is {age_text} old ({format_time(newest_at)}), so "
         f"{names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
         f"{view.entity.name}. "
         "Load newer rows and materialize again. To serve historical data instead, set "

@@ -55,7 +55,7 @@ _WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
 
 
 def bring_online(
-    platform: Platform, ref: str, until: int | None, advance: ProgressCallback
+    platform: Platform, ref: str, until: int | None, on_progress: ProgressCallback
 ) -> MaterializeResult:
     """Materializes a view and any of its older definitions that are still in use.
 
@@ -71,17 +71,21 @@ def bring_online(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    result = materialize(platform, main_view, cutoff, advance)
-    older_results = [materialize(platform, view, cutoff, advance) for view in older_views]
+    result = materialize(platform, main_view, cutoff, on_progress)
+    older_results = [materialize(platform, view, cutoff, on_progress) for view in older_views]
     now = platform.clock.now()
-    remarks = stale_data_warnings(platform.library(), main_view, platform.lake(), cutoff, now)
-    remarks = [*remarks, *result.get("remarks", ()), *stored_remarks([main_view], platform.lake())]
-    remarks += expired_view_remarks(platform, main_view, cutoff)
-    remarks += view_constant_remarks(main_view, platform.lake())
+    warnings = stale_data_warnings(platform.library(), main_view, platform.lake(), cutoff, now)
+    warnings = [
+        *warnings,
+        *result.get("remarks", ()),
+        *stored_remarks([main_view], platform.lake()),
+    ]
+    warnings += expired_view_remarks(platform, main_view, cutoff)
+    warnings += view_constant_remarks(main_view, platform.lake())
     if older_results:
         result["kept"] = list(older_results)
-    if remarks:
-        result["remarks"] = remarks
+    if warnings:
+        result["remarks"] = warnings
     return result
 
 
@@ -94,8 +98,10 @@ def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView
     if not fingerprint:
         return [library.view(name), *older_views]
     library.meaning(name, fingerprint)
-    current = [view for view in library.views() if view.name == name]
-    if views := [view for view in (*current, *older_views) if view.fingerprint == fingerprint]:
+    current_views = [view for view in library.views() if view.name == name]
+    if views := [
+        view for view in (*current_views, *older_views) if view.fingerprint == fingerprint
+    ]:
         return views
     raise BadInput(
         f"{ref} is not used by any model or service",
@@ -141,17 +147,17 @@ def materialization_lock(platform: Platform, view: FeatureView, purpose: str) ->
 
 
 def _materialize(
-    platform: Platform, view: FeatureView, cutoff: int, advance: ProgressCallback, scratch: Path
+    platform: Platform, view: FeatureView, cutoff: int, on_progress: ProgressCallback, scratch: Path
 ) -> MaterializeResult:
     store = platform.online()
-    previous = store.versions(view_id(view))[:1]
+    previous_versions = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
     sources = _input_sources(view.source)
     if cluster is None:
-        for processor, end in (
+        for processor, end_offset in (
             each for source in sources for each in _local_processors(platform, source)
         ):
-            processor.catch_up(end, 0)
+            processor.catch_up(end_offset, 0)
             processor.land()
         start_heads = partial(_start_heads_locally, platform, view.source)
     else:
@@ -168,14 +174,14 @@ def _materialize(
         cutoff,
         now=platform.clock.now(),
         start_heads=start_heads,
-        progress=advance,
-        run=None if cluster is None else _ray_runner(cluster, view, advance),
+        progress=on_progress,
+        run=None if cluster is None else _ray_runner(cluster, view, on_progress),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
         inspect=errors.count,
     )
     version = report.version
     later_versions = [
-        each.number for each in previous if cutoff < each.cut and not version.partitions
+        each.number for each in previous_versions if cutoff < each.cut and not version.partitions
     ]
     result: MaterializeResult = {
         "view": version.view,
@@ -183,8 +189,8 @@ def _materialize(
         "cut": cutoff,
         "keys": report.keys,
     }
-    if remarks := errors.remarks():
-        result["remarks"] = remarks
+    if warnings := errors.remarks():
+        result["remarks"] = warnings
     if later_versions:
         result["earlierThan"] = later_versions[0]
     if report.left_out:
@@ -192,12 +198,12 @@ def _materialize(
     return result
 
 
-def _ray_runner(cluster: Cluster, view: FeatureView, advance: ProgressCallback) -> Runner:
+def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> Runner:
     """Returns a runner that executes materialization tasks on the cluster."""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
 
-    return RayRunner(f"materialize:{view.name}", advance)
+    return RayRunner(f"materialize:{view.name}", on_progress)
 
 
 def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
@@ -224,15 +230,17 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
     if source.stream is not None or source.table not in platform.tables():
         return []
     store, snapshots = platform.online(), platform.lake().history(source.table).snapshots
-    loads = [number for number, each in enumerate(snapshots) if each.kind != "compact"]
-    current = {each.id for each in snapshots[max(loads, default=0) :]} or {0}
+    load_indexes = [index for index, snapshot in enumerate(snapshots) if snapshot.kind != "compact"]
+    current_snapshot_ids = {
+        snapshot.id for snapshot in snapshots[max(load_indexes, default=0) :]
+    } or {0}
     views = (view for view in library.views() if view.source.name == source.name)
     with suppress(Unavailable):
-        latest = {view.name: store.versions(view_id(view))[:1] for view in views}
+        latest_versions = {view.name: store.versions(view_id(view))[:1] for view in views}
         return [
             name
-            for name, versions in latest.items()
-            if versions and versions[0].snapshot not in current
+            for name, versions in latest_versions.items()
+            if versions and versions[0].snapshot not in current_snapshot_ids
         ]
     return []
 
@@ -250,25 +258,25 @@ def get_online(
     reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
-    (served,) = reader.read([full_row], [timestamp])
-    if query_time is not None and not _has_all_views(plan, served):
+    (served_row,) = reader.read([full_row], [timestamp])
+    if query_time is not None and not _has_all_views(plan, served_row):
         return _read_offline(
             platform.lake(), platform.clock, plan, shape, full_row, query_time, explain
         )
-    result = _online_values(shape, served)
+    result = _online_values(shape, served_row)
     if explain:
-        result["provenance"] = provenance(shape, served, served.at)
+        result["provenance"] = provenance(shape, served_row, served_row.at)
     return result
 
 
-def _online_values(shape: RequestShape, served: Served) -> OnlineValues:
-    states = dict(zip(shape.outputs, served.states, strict=True))
-    return {"values": shape.named(served.values), "states": states}
+def _online_values(shape: RequestShape, served_row: Served) -> OnlineValues:
+    states = dict(zip(shape.outputs, served_row.states, strict=True))
+    return {"values": shape.named(served_row.values), "states": states}
 
 
-def unmaterialized_views(online: OnlineStore, plan: ServicePlan) -> list[str]:
+def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[str]:
     """Lists a service's views that have no online version. Returns [] if the store is down."""
-    store = online
+    store = online_store
     views = {view.view.name: view_id(view.view) for view in plan.views}
     with suppress(Unavailable):
         return [name for name, version in views.items() if not store.versions(version)]
@@ -277,14 +285,14 @@ def unmaterialized_views(online: OnlineStore, plan: ServicePlan) -> list[str]:
 
 def stale_service_remarks(platform: Platform, service: str) -> list[str]:
     """Returns warnings for a service's online views whose data is older than their windows."""
-    library, store, remarks = platform.library(), platform.online(), list[str]()
+    library, store, warnings = platform.library(), platform.online(), list[str]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
         for name, view in views.items():
             if versions := store.versions(name):
                 lake, now = platform.lake(), platform.clock.now()
-                remarks += stale_data_warnings(library, view, lake, versions[0].cut, now)
-    return remarks
+                warnings += stale_data_warnings(library, view, lake, versions[0].cut, now)
+    return warnings
 
 
 def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
@@ -302,11 +310,11 @@ def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
     flush_predictions(platform.settings.serving.places)
     workers = dict.fromkeys(name for each in library.sources() for name in stream_actors(each))
     writers = prediction_writers(ray)
-    calls = [get_running_actor(ray, name).commit.remote() for name in writers]
-    calls += [get_running_actor(ray, name).land.remote() for name in workers]
+    result_refs = [get_running_actor(ray, name).commit.remote() for name in writers]
+    result_refs += [get_running_actor(ray, name).land.remote() for name in workers]
     return {
         n: _row_count(result)
-        for n, result in zip([*writers, *workers], wait_for_actors(ray, calls), strict=True)
+        for n, result in zip([*writers, *workers], wait_for_actors(ray, result_refs), strict=True)
     }
 
 
@@ -315,12 +323,12 @@ def prediction_writers(ray: Any) -> list[str]:
     return sorted({PREDICTIONS, *(n for n in actor_names(ray) if n.startswith(PREDICTIONS))})
 
 
-def wait_for_actors(ray: Any, calls: list[Any]) -> list[Any]:
+def wait_for_actors(ray: Any, result_refs: list[Any]) -> list[Any]:
     """Waits for the results of Ray actor calls. Raises Unavailable on timeout."""
     from ray.exceptions import GetTimeoutError
 
     try:
-        return list(ray.get(calls, timeout=_WORKER_TIMEOUT_S))
+        return list(ray.get(result_refs, timeout=_WORKER_TIMEOUT_S))
     except GetTimeoutError:
         raise Unavailable(
             f"a worker did not respond within {_WORKER_TIMEOUT_S:g} s", "Run tondo status."
@@ -339,10 +347,10 @@ def _flush_stream(cluster: Cluster, source: Source) -> int | None:
     ray = connect(cluster)
     workers = [get_running_actor(ray, name) for name in stream_actors(source)]
     if source.topic is None:
-        calls = [get_running_actor(ray, EVENTS).settled.remote(source.name)]
+        result_refs = [get_running_actor(ray, EVENTS).settled.remote(source.name)]
     else:
-        calls = [worker.settled.remote() for worker in workers]
-    watermark = min(wait_for_actors(ray, calls))
+        result_refs = [worker.settled.remote() for worker in workers]
+    watermark = min(wait_for_actors(ray, result_refs))
     wait_for_actors(ray, [worker.land.remote() for worker in workers])
     return int(watermark)
 
@@ -375,17 +383,17 @@ def _row_count(result: Mapping[str, Any] | int) -> int:
     return sum(value for value in result.values() if isinstance(value, int))
 
 
-def _has_all_views(plan: ServicePlan, served: Served) -> bool:
+def _has_all_views(plan: ServicePlan, served_row: Served) -> bool:
     """Checks whether all of the plan's views were read successfully.
 
     A view counts as failed if all of its features are in the error state.
     """
     states = defaultdict[str, set[str]](set)
-    for output, state in zip(plan.outputs, served.states, strict=True):
+    for output, state in zip(plan.outputs, served_row.states, strict=True):
         states[output.view].add(state)
     roles = [view.role for view in plan.views]
     if any(role not in states for role in roles):
-        return "error" not in served.states
+        return "error" not in served_row.states
     return not any(states[role] == {"error"} for role in roles)
 
 
@@ -405,10 +413,10 @@ def _read_offline(
         store.write_tail(version, cells)
         store.publish(version)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
-    served = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
-    result = _online_values(shape, served)
+    served_row = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
+    result = _online_values(shape, served_row)
     if explain:
-        result["provenance"] = provenance(shape, served, query_time)
+        result["provenance"] = provenance(shape, served_row, query_time)
         result["offline"] = {"snapshots": dict(snapshots)}
     return result
 
@@ -421,12 +429,12 @@ def _compute_tails(
     query_time: int,
 ) -> Iterator[tuple[Version, list[Cell]]]:
     """Yields each view's version and tail cells for the row's entities at ``query_time``."""
-    roles = defaultdict[str, list[ViewPlan]](list)
-    for role in plan.views:
-        roles[view_id(role.view)].append(role)
-    for name, views in roles.items():
+    plans_by_view = defaultdict[str, list[ViewPlan]](list)
+    for view_plan in plan.views:
+        plans_by_view[view_id(view_plan.view)].append(view_plan)
+    for name, views in plans_by_view.items():
         view, snapshot = views[0].view, snapshots[views[0].view.source.table]
-        keys = {tuple(row[column] for column in role.key_columns) for role in views}
+        keys = {tuple(row[column] for column in view_plan.key_columns) for view_plan in views}
         events = pa.concat_tables(
             entity_events(view, lake, snapshot, query_time, key) for key in keys
         )

@@ -48,8 +48,8 @@ def record_origin(folder: Path, origin: Origin) -> None:
     """Adds an origin to the folder of a training set or run."""
     path = folder / f"{origin.name}.json"
     # Other processes may record the same origin concurrently.
-    with atomic_write(path, unique_temporary(path)) as temporary:
-        temporary.write_bytes(orjson.dumps(origin.data()))
+    with atomic_write(path, unique_temporary(path)) as temporary_path:
+        temporary_path.write_bytes(orjson.dumps(origin.data()))
 
 
 def read_origins(folder: Path) -> list[Origin]:
@@ -76,13 +76,13 @@ def origin_summary_entry(origin: Origin) -> dict[str, str]:
 
 def origins_from_summary(summary: Mapping[str, str]) -> list[Origin]:
     """Decodes the origins stored in a table's snapshot summary."""
-    marks = (
+    origin_entries = (
         text
         for key, text in sorted(summary.items())
         if key.startswith(f"{MARK_PREFIX}{_ORIGIN_PREFIX}")
     )
     # The offsets of a stream named "origin" have the same prefix.
-    return [Origin(**orjson.loads(text)) for text in marks if not text.isdigit()]
+    return [Origin(**orjson.loads(text)) for text in origin_entries if not text.isdigit()]
 
 
 def creator_projects(folder: Path) -> set[str]:

@@ -20,7 +20,7 @@ from tondo.features.system.progress import ProgressCallback
 
 
 def take_snapshots(
-    platform: Platform, library: Library, advance: ProgressCallback
+    platform: Platform, library: Library, on_progress: ProgressCallback
 ) -> list[OutageSnapshot]:
     """Snapshots each view that tier 1 models read, using the data in the lake.
 
@@ -37,7 +37,7 @@ def take_snapshots(
     for view in _views_to_snapshot(platform, library).values():
         with materialization_lock(platform, view, "outage") as scratch:
             reports.append(
-                materialize(view, lake, store, now, now=now, progress=advance, scratch=scratch)
+                materialize(view, lake, store, now, now=now, progress=on_progress, scratch=scratch)
             )
     platform.upload_outage_snapshots()
     clear_record(platform.home, "snapshot")
@@ -49,9 +49,9 @@ def is_snapshot_due(platform: Platform, library: Library) -> bool:
     store = platform.outage_store()
     if store is None:
         return False
-    since = platform.clock.now() - DAY
+    stale_before = platform.clock.now() - DAY
     names = _views_to_snapshot(platform, library)
-    return any(all(v.cut < since for v in store.versions(name)) for name in names)
+    return any(all(v.cut < stale_before for v in store.versions(name)) for name in names)
 
 
 def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, FeatureView]:
@@ -63,8 +63,10 @@ def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, Fea
         **_older_trained_views(platform.active_definitions(), resources),
     }
     tables = set(platform.lake().tables())
-    available = (n for n, v in views.items() if v.source.at is not None or v.source.table in tables)
-    return {name: views[name] for name in available}
+    available_ids = (
+        n for n, v in views.items() if v.source.at is not None or v.source.table in tables
+    )
+    return {name: views[name] for name in available_ids}
 
 
 def _older_trained_views(
@@ -95,5 +97,5 @@ def tier_1_views(resources: Iterable[Resource], library: Library) -> Mapping[str
             plan = resolve(library, services[family])
         except TondoError:
             continue  # a table does not exist yet, so there is nothing to snapshot
-        views |= {view_id(part.view): part.view for part in plan.views}
+        views |= {view_id(view_plan.view): view_plan.view for view_plan in plan.views}
     return views

@@ -18,7 +18,7 @@ from tondo.features.reading.preview import preview, suggested_rules, suggested_s
 
 
 def preview_file(
-    platform: Platform, path: Path, format: Format, source: Source | None = None, rows: int = 3
+    platform: Platform, path: Path, format: Format, source: Source | None = None, row_limit: int = 3
 ) -> FilePreview:
     """Previews a file, or a folder's first file. Suggests a schema if no source provides one."""
     files = data_files([path])
@@ -27,7 +27,7 @@ def preview_file(
         format = format.over(source.format)
         if source.schema is not None or source.table in platform.lake().tables():
             schema = with_table_schema(source, platform.lake()).given_columns
-    result = preview(files[0], format, schema, rows)
+    result = preview(files[0], format, schema, row_limit)
     suffix = f" (the first of {len(files):,} files)" if len(files) > 1 else ""
     return {
         "file": f"{files[0].name}{suffix}",

@@ -24,7 +24,7 @@ class PublishedTables:
         A failed table has a ``problem`` and a ``hint``, and is retried on the next call.
         """
         try:
-            updated, problems = self._publisher.run(), self._publisher.problems.copy()
+            updated_tables, errors = self._publisher.run(), self._publisher.problems.copy()
         except Exception:
             self.has_run = False
             raise
@@ -33,14 +33,14 @@ class PublishedTables:
             {
                 "table": name,
                 "name": self._publisher.name(name),
-                "problem": problems[name].what if name in problems else "",
-                "hint": problems[name].hint if name in problems else "",
+                "problem": errors[name].what if name in errors else "",
+                "hint": errors[name].hint if name in errors else "",
             }
-            for name in sorted({*updated, *problems})
+            for name in sorted({*updated_tables, *errors})
         ]
 
     def problem(self) -> str:
         """Summarizes the last update's errors, or returns an empty string."""
-        problems = [error.what for error in self._publisher.problems.copy().values()]
-        others = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        return problems[0] + others if problems else ""
+        messages = [error.what for error in self._publisher.problems.copy().values()]
+        suffix = f" (and {len(messages) - 1} more)" if len(messages) > 1 else ""
+        return messages[0] + suffix if messages else ""

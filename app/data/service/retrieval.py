@@ -87,7 +87,7 @@ def join(
             plan, spine, out, time_column=options.time_column, inclusive=options.inclusive
         )
         snapshots = {**label_snapshots, **report.snapshots}
-        result_remarks = list(_join_remarks(platform, plan, options, spine, out, snapshots))
+        result_warnings = list(_join_remarks(platform, plan, options, spine, out, snapshots))
     return {
         "out": report.out,
         "rows": report.rows,
@@ -98,7 +98,7 @@ def join(
         "remarks": [
             *remarks.texts(),
             *bad_value_remarks(plan, report.bad_values, report.rows),
-            *result_remarks,
+            *result_warnings,
         ],
     }
 
@@ -108,20 +108,20 @@ def cast_spine_file(
     file: Path,
     time_column: str,
     format: Format | None,
-    out: Path,
+    output_path: Path,
     remarks: Remarks,
 ) -> Path:
     """Converts a file to the plan's column types, and adds parsing warnings to ``remarks``.
 
-    Returns ``out``, or ``file`` itself if it is a single Parquet or Arrow file without a
+    Returns ``output_path``, or ``file`` itself if it is a single Parquet or Arrow file without a
     ``format``.
     """
     remarks.sentences += omission_remarks([file])
     is_typed = file.is_file() and data_file(file).kind in ("parquet", "arrow")
     if is_typed and not (format and format.given()):
         return file
-    write_tables(out, spine_parts(file, plan, time_column, format, remarks))
-    return out
+    write_tables(output_path, spine_parts(file, plan, time_column, format, remarks))
+    return output_path
 
 
 def _build_spine(
@@ -129,28 +129,30 @@ def _build_spine(
     plan: ServicePlan,
     options: JoinOptions,
     folder: Path,
-    advance: ProgressCallback,
+    on_progress: ProgressCallback,
     remarks: Remarks,
 ) -> tuple[Path, Mapping[str, int]]:
     """Builds the labeled spine. Returns its path and the snapshots used for the label."""
     spine, lake = options.spine, platform.lake()
     if isinstance(spine, DateRange):
-        advance("find entities", 0, 0)
+        on_progress("find entities", 0, 0)
         snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
-        dated_path = folder / "dated.parquet"
+        date_spine_path = folder / "dated.parquet"
         spine = write_dated_spine(
             plan,
             lake,
             spine,
-            dated_path,
+            date_spine_path,
             options.time_column,
             snapshots,
             inclusive=options.inclusive,
         )
     else:
         full_plan = plan if options.label is None else with_label(plan, options.label)
-        out = folder / "typed.parquet"
-        spine = cast_spine_file(full_plan, spine, options.time_column, options.format, out, remarks)
+        typed_path = folder / "typed.parquet"
+        spine = cast_spine_file(
+            full_plan, spine, options.time_column, options.format, typed_path, remarks
+        )
     if options.label is None:
         return spine, {}
     labeled_path = folder / "spine.parquet"
@@ -159,7 +161,7 @@ def _build_spine(
         options.label,
         spine,
         labeled_path,
-        create_join(platform, advance, options.as_of),
+        create_join(platform, on_progress, options.as_of),
         time_column=options.time_column,
         inclusive=options.inclusive,
         drop=options.drop,
@@ -168,24 +170,29 @@ def _build_spine(
 
 
 def resolve_label(
-    library: Library, plan: ServicePlan, ref: str, horizon: int, on: tuple[str, ...], is_id: bool
+    library: Library,
+    plan: ServicePlan,
+    ref: str,
+    horizon: int,
+    join_columns: tuple[str, ...],
+    is_id: bool,
 ) -> Label:
     """Resolves a ``source:column`` reference to a label.
 
-    ``on`` lists the join columns, and defaults to the plan's entity keys. Raises BadInput if the
-    source contains none of those keys.
+    ``join_columns`` lists the join columns, and defaults to the plan's entity keys. Raises BadInput
+    if the source contains none of those keys.
     """
     name, colon, column = ref.partition(":")
     if not (name and colon and column):
         raise BadInput(f"{ref!r} is not a valid label reference", "Use the format source:column.")
     source = library.source(name)
-    on = on or tuple(key for key in plan.key_columns if key in source.columns)
-    if not on:
+    join_columns = join_columns or tuple(key for key in plan.key_columns if key in source.columns)
+    if not join_columns:
         raise BadInput(
             f"source {name!r} contains none of the key columns {', '.join(plan.key_columns)}",
             "Pass --label-on with the columns that the source shares with the spine.",
         )
-    return Label(source, column, horizon, on, is_id)
+    return Label(source, column, horizon, join_columns, is_id)
 
 
 def create_set(
@@ -213,16 +220,16 @@ def create_set(
         )
     record_origin(Path(training_set.folder), _label_origin(options.label))
     snapshots = {**label_snapshots, **training_set.snapshots}
-    result_remarks = [
+    result_warnings = [
         *_join_remarks(platform, plan, options, training_set.spine, training_set.path, snapshots),
         *split_remarks(training_set, plan),
     ]
-    value_remarks = bad_value_remarks(
+    value_warnings = bad_value_remarks(
         plan, read_bad_values(Path(training_set.folder)), training_set.rows
     )
     return {
         **training_set_record(training_set),
-        "remarks": [*remarks.texts(), *value_remarks, *result_remarks],
+        "remarks": [*remarks.texts(), *value_warnings, *result_warnings],
     }
 
 
@@ -236,7 +243,11 @@ def _join_remarks(
 ) -> Iterator[str]:
     """Yields warnings about potentially misleading join results."""
     if options.as_of is not None:
-        empty_tables = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
+        empty_tables = [
+            table
+            for table, snapshot_id in snapshots.items()
+            if not snapshot_id and is_lake_table(table)
+        ]
         yield from (
             f"{table} was not loaded yet at {format_time(options.as_of)}." for table in empty_tables
         )
@@ -259,8 +270,10 @@ def _join_remarks(
             yield from horizon_remarks(options.label, platform.lake(), snapshot)
         elif not options.label.is_id:
             yield "With --inclusive, events at a row's timestamp count as features, not labels."
-    labels = None if options.label is None else options.label.source
-    yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)
+    label_source = None if options.label is None else options.label.source
+    yield from expired_join_remarks(
+        platform, plan, spine, options.time_column, snapshots, label_source
+    )
     labeled_plan = plan if options.label is None else with_label(plan, options.label)
     yield from stored_remarks(
         (each.view for each in labeled_plan.views), platform.lake(), snapshots
@@ -280,15 +293,17 @@ def list_sets(home: Home) -> list[TrainingSetRecord]:
     return [training_set_record(training_set) for training_set in training_sets(home.training_sets)]
 
 
-def find_set(home: Home, id: str) -> TrainingSet:
+def find_set(home: Home, set_id: str) -> TrainingSet:
     """Finds a training set by id or id prefix. Raises NotFound, or BadInput if ambiguous."""
     all_sets = training_sets(home.training_sets)
-    matches = [each for each in all_sets if id and each.id.startswith(id)]
+    matches = [each for each in all_sets if set_id and each.id.startswith(set_id)]
     if len(matches) > 1:
-        raise BadInput(f"{len(matches)} training set ids start with {id}", "Use a longer prefix.")
+        raise BadInput(
+            f"{len(matches)} training set ids start with {set_id}", "Use a longer prefix."
+        )
     if not matches:
-        hint = did_you_mean(id, [each.id for each in all_sets], "training sets")
-        raise NotFound(f"training set {id!r} not found", hint)
+        hint = did_you_mean(set_id, [each.id for each in all_sets], "training sets")
+        raise NotFound(f"training set {set_id!r} not found", hint)
     return matches[0]
 
 

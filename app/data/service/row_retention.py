@@ -33,17 +33,20 @@ class RowRetention:
     def __init__(self, platform: Platform, library: Library) -> None:
         with platform.catalog() as catalog:
             projects = project_specs(catalog.resources("Project"))
-            models, applied = catalog.resources("Chain", "ModelFamily"), catalog.resources("Source")
+            models, applied_sources = (
+                catalog.resources("Chain", "ModelFamily"),
+                catalog.resources("Source"),
+            )
         self._logs = defaultdict[str, dict[str, RetentionLimit]](dict)
         for name, project in prediction_log_projects(models).items():
             limit = RetentionLimit("logged_at", projects[project].keep_predictions)
             self._logs[table_name(name)][project] = limit
-        self._projects = {resource.name: resource.project for resource in applied}
+        self._projects = {resource.name: resource.project for resource in applied_sources}
         self._sources = defaultdict[str, list[Source]](list)
         for source in library.sources():
             self._sources[source.table].append(source)
         self._applied = defaultdict[str, list[Source]](list)
-        for definition in (resource.definition for resource in applied):
+        for definition in (resource.definition for resource in applied_sources):
             if isinstance(definition, Source):
                 self._applied[definition.table].append(definition)
 
@@ -52,21 +55,28 @@ class RowRetention:
 
         Retention is unlimited if the applicable limits use different timestamp columns.
         """
-        logs = self._logs.get(table) or self._logs.get(family_table(table), {})
+        log_limits = self._logs.get(table) or self._logs.get(family_table(table), {})
         sources = self._sources.get(table, [])
         if not sources:
             return _longest_retention(
-                [*logs.values(), *map(_source_retention, self._applied[table] if logs else ())]
+                [
+                    *log_limits.values(),
+                    *map(_source_retention, self._applied[table] if log_limits else ()),
+                ]
             )
         names = {source.name for source in sources}
         sources = [*sources, *(each for each in self._applied[table] if each.name not in names)]
-        readers = {self._projects.get(source.name) for source in sources}
+        reader_projects = {self._projects.get(source.name) for source in sources}
         # A source can also read what another project writes: its predictions or its dead letters.
-        writer_limits = [limit for project, limit in logs.items() if project not in readers]
+        writer_limits = [
+            limit for project, limit in log_limits.items() if project not in reader_projects
+        ]
         if table.endswith(DEAD_LETTERS):
-            writers = self._applied[table.removesuffix(DEAD_LETTERS)]
+            writer_sources = self._applied[table.removesuffix(DEAD_LETTERS)]
             writer_limits += [
-                RetentionLimit() for each in writers if self._projects[each.name] not in readers
+                RetentionLimit()
+                for each in writer_sources
+                if self._projects[each.name] not in reader_projects
             ]
         return _longest_retention([*map(_source_retention, sources), *writer_limits])
 

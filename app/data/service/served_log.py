@@ -45,8 +45,8 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
     for table in _log_tables(lake):
         log, service_filter = LakeEvents(lake, table), [Condition("service", "in", names)]
         for rows in log.pieces(log.latest(), ["family", "version"], service_filter):
-            distinct = rows.group_by(rows.column_names).aggregate([])
-            versions |= {(row["family"], row["version"]) for row in distinct.to_pylist()}
+            distinct_rows = rows.group_by(rows.column_names).aggregate([])
+            versions |= {(row["family"], row["version"]) for row in distinct_rows.to_pylist()}
     return sorted(versions)
 
 
@@ -75,10 +75,10 @@ def load_version_plans(
     package = load_version_package(store, gallery, version)
     if package is None:
         return []
-    parts = (
+    submodels = (
         load_package(package.path / name, f"{package.digest}/{name}") for name in package.parts
     )
-    return [package.plan, *(part.plan for part in parts)]
+    return [package.plan, *(submodel.plan for submodel in submodels)]
 
 
 def load_version_package(
@@ -103,12 +103,12 @@ def read_logged_rows(
     parts = [log for log in logs if log is not None]
     if len(parts) < 2:
         return parts[0] if parts else None
-    first = parts[0]
+    first_part = parts[0]
     return LoggedRows(
         pa.concat_tables([part.spine for part in parts]),
-        {n: pa.concat_arrays([part.values[n] for part in parts]) for n in first.values},
-        {r: [p for part in parts for p in part.positions[r]] for r in first.positions},
-        {n: np.concatenate([part.checked[n] for part in parts]) for n in first.checked},
+        {n: pa.concat_arrays([part.values[n] for part in parts]) for n in first_part.values},
+        {r: [p for part in parts for p in part.positions[r]] for r in first_part.positions},
+        {n: np.concatenate([part.checked[n] for part in parts]) for n in first_part.checked},
     )
 
 
@@ -117,32 +117,32 @@ def sample_windows(
 ) -> Iterator[tuple[int, int]]:
     """Yields time ranges to read: all of ``window``, or evenly spaced samples if it is large."""
     start, end = window
-    rows = sum(span.rows for span in spans if span.least < end and span.most >= start)
-    if rows <= MOST_ROWS:
+    row_count = sum(span.rows for span in spans if span.least < end and span.most >= start)
+    if row_count <= MOST_ROWS:
         yield window
         return
     step = (end - start) / _SAMPLE_SLICES
-    for number in range(_SAMPLE_SLICES):
-        slice_start = start + int(number * step)
-        yield slice_start, slice_start + max(int(step * MOST_ROWS / rows), 1)
+    for index in range(_SAMPLE_SLICES):
+        slice_start = start + int(index * step)
+        yield slice_start, slice_start + max(int(step * MOST_ROWS / row_count), 1)
 
 
 def filter_by_versions(rows: pa.Table, versions: Collection[Version]) -> pa.Table:
     """Filters log rows to the predictions served by these versions."""
     mask = pa.chunked_array([np.zeros(rows.num_rows, dtype=bool)])
     for family, version in versions:
-        is_family = pc.equal(rows.column("family"), family)
-        is_version = pc.equal(rows.column("version"), version)
-        mask = pc.or_(mask, pc.and_(is_family, is_version))
+        family_mask = pc.equal(rows.column("family"), family)
+        version_mask = pc.equal(rows.column("version"), version)
+        mask = pc.or_(mask, pc.and_(family_mask, version_mask))
     return rows.filter(mask)
 
 
-def find_request_rows(lake: Lake, request: str, *where: Condition) -> Iterator[pa.Table]:
+def find_request_rows(lake: Lake, request_id: str, *where: Condition) -> Iterator[pa.Table]:
     """Yields a request's logged rows, one table at a time.
 
-    ``request`` may also be a row id, such as ``ID/1``.
+    ``request_id`` may also be a row id, such as ``ID/1``.
     """
-    ids = [request, request.rpartition("/")[0]]
+    ids = [request_id, request_id.rpartition("/")[0]]
     for table in _log_tables(lake):
         rows = lake.scan(table, where=[*where, Condition("request_id", "in", ids)])
         if rows.num_rows:
@@ -234,17 +234,19 @@ FamilyFilter = Callable[[str], bool]
 """A predicate for whether a model family is visible to the caller."""
 
 
-def find_logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
+def find_logged_row(
+    lake: Lake, request_id: str, is_visible: FamilyFilter | None = None
+) -> pa.Table:
     """Returns a request's row from the prediction log, or raises NotFound.
 
     Clients choose request ids, so an id may occur in several projects.
     """
-    for rows in find_request_rows(lake, request, NOT_SHADOW):
-        matches = rows.filter(pc.equal(request_ids(rows), request))
+    for rows in find_request_rows(lake, request_id, NOT_SHADOW):
+        matches = rows.filter(pc.equal(request_ids(rows), request_id))
         if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)
     raise NotFound(
-        f"request {request!r} not found in the prediction log",
+        f"request {request_id!r} not found in the prediction log",
         "Use the request_id from a response. Requests are logged after a few seconds, unless "
         "log_rate skips them, the client supplied the features, or a constant was returned.",
     )
@@ -252,6 +254,6 @@ def find_logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = 
 
 def request_ids(rows: pa.Table) -> pa.ChunkedArray:
     """Returns an id per logged row: ``id`` for a request's first row, then ``id/1`` and so on."""
-    ids, number = rows.column("request_id"), rows.column("row")
-    suffixed_ids = pc.binary_join_element_wise(ids, number.cast(pa.string()), "/")
-    return pc.if_else(pc.equal(number, 0), ids, suffixed_ids)
+    ids, row_numbers = rows.column("request_id"), rows.column("row")
+    suffixed_ids = pc.binary_join_element_wise(ids, row_numbers.cast(pa.string()), "/")
+    return pc.if_else(pc.equal(row_numbers, 0), ids, suffixed_ids)

@@ -21,15 +21,18 @@ def other_readers(platform: Platform, source: Source) -> dict[str, str]:
         resources = catalog.resources("Source", "FeatureView")
     for resource in resources:
         definition = resource.definition
-        other = definition.source if isinstance(definition, FeatureView) else definition
-        if not isinstance(other, Source) or other.table != source.table:
+        other_source = definition.source if isinstance(definition, FeatureView) else definition
+        if not isinstance(other_source, Source) or other_source.table != source.table:
             continue
-        if other.name == source.name:
+        if other_source.name == source.name:
             continue
         if isinstance(definition, FeatureView):
             reader, columns = f"view {definition.name}", definition.columns_read()
         else:
-            reader, columns = f"source {other.name}", (*other.named_columns, *(other.schema or ()))
+            reader, columns = (
+                f"source {other_source.name}",
+                (*other_source.named_columns, *(other_source.schema or ())),
+            )
         for column in columns:
             readers[column].add(reader if visibility.includes(resource) else "another project")
     return {column: ", ".join(sorted(names)) for column, names in readers.items()}

@@ -26,14 +26,14 @@ def compute_view_statistics(
     view: str,
     time_range: TimeBounds,
     rows: int,
-    advance: ProgressCallback,
+    on_progress: ProgressCallback,
 ) -> ComputedStatistics:
     """Computes a view's statistics and overwrites any stored statistics.
 
     Raises NotFound if the view does not exist.
     """
     view = library.view(platform.called(VIEW, view)).name
-    advance("joining sampled events", 0, 1)
+    on_progress("joining sampled events", 0, 1)
     plan = resolve(library, f"{view}:*")
     stats = view_statistics(
         plan, platform.lake(), platform.clock.now(), between=time_range, rows=rows
@@ -52,7 +52,7 @@ def compute_view_statistics(
     path = platform.home.statistics / f"{view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, data)
-    advance("done", 1, 1)
+    on_progress("done", 1, 1)
     return data
 
 

@@ -49,7 +49,7 @@ def ingest_stream(
     source: Source,
     files: Sequence[Path],
     again: bool,
-    advance: ProgressCallback,
+    on_progress: ProgressCallback,
     format: Format | None = None,
     required_columns: RequiredColumns | None = None,
 ) -> IngestResult:
@@ -67,16 +67,22 @@ def ingest_stream(
     lake, cluster = platform.lake(), platform.cluster()
     source, typed_files, skipped_columns = open_rows(lake, source, files, format, required_columns)
     folder = platform.home.log / str(source.stream) / "files"
-    admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
+    check_quota = StorageQuota.of_resource(platform, "Source", source.name).check_files
     counts_before = _flush_and_count(platform, source)
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
-    conflicts = [*_conflict_warnings(lake, source, typed_files)]
+    conflict_warnings = [*_conflict_warnings(lake, source, typed_files)]
     with closing(_open_log(platform, source)) as log:
         writer: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
         report = append_files(
-            writer, source, typed_files, folder, again=again, progress=advance, admit=admit
+            writer,
+            source,
+            typed_files,
+            folder,
+            again=again,
+            progress=on_progress,
+            admit=check_quota,
         )
-    advance("landing", 0, 0)
+    on_progress("landing", 0, 0)
     counts_after = _flush_and_count(platform, source)
     counts = {outcome: counts_after[outcome] - counts_before[outcome] for outcome in OUTCOMES}
     violations = _count_rule_violations(lake, source, dead_letter_snapshot)
@@ -93,7 +99,7 @@ def ingest_stream(
         "skipped": list(report.skipped),
         "ignored": list(skipped_columns),
         "leftOut": dict(skipped_columns),
-        "remarks": [*report.remarks, *(conflicts if report.rows else ())],
+        "remarks": [*report.remarks, *(conflict_warnings if report.rows else ())],
     }
     if violations:
         result["brokenRules"] = violations
@@ -105,18 +111,18 @@ def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -
     if not source.id_columns:
         return
 
-    def read(columns: Sequence[str] = ()) -> Iterator[pa.Table]:
+    def read_rows(columns: Sequence[str] = ()) -> Iterator[pa.Table]:
         copies = (replace(file, remarks=Remarks()) for file in files)  # avoids duplicate warnings
         tables = (table for file in copies for table in file.tables())
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
-    conflicts = find_conflicts(read, source, source.id_columns)
+    conflicts = find_conflicts(read_rows, source, source.id_columns)
     yield from conflict_remark(conflicts, source.id_columns, "the first row in the log is used")
     if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
         source_table(source)
     ):
         with known_rows(lake, source) as stored_rows:
-            count = sum(stored_rows.split(table)[1].num_rows for table in read())
+            count = sum(stored_rows.split(table)[1].num_rows for table in read_rows())
         if count:
             yield (
                 f"the values of {rows_text(count)} differ from the stored row with the same "
@@ -134,12 +140,14 @@ def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dic
 
     ``since`` is a snapshot id of the dead-letter table.
     """
-    latest = _dead_letter_snapshot(lake, source)
-    if latest is None or source.expect is None or source.keeps_unexpected:
+    latest_snapshot = _dead_letter_snapshot(lake, source)
+    if latest_snapshot is None or source.expect is None or source.keeps_unexpected:
         return {}
-    read = added_rows(lake, dead_letter_name(source), since, latest)
+    read_dead_letters = added_rows(lake, dead_letter_name(source), since, latest_snapshot)
     reasons = (
-        reason for rows in read([REASON_COLUMN]) for reason in rows[REASON_COLUMN].to_pylist()
+        reason
+        for rows in read_dead_letters([REASON_COLUMN])
+        for reason in rows[REASON_COLUMN].to_pylist()
     )
     return dict(
         Counter(
@@ -177,11 +185,13 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
             stats.append(processor.stats())
     else:
         with closing(_open_log(platform, source)) as log:
-            ends = [log.end(partition) for partition in range(source.partitions)]
+            end_offsets = [log.end(partition) for partition in range(source.partitions)]
         ray = connect(cluster)
         workers = [get_running_actor(ray, name) for name in stream_actors(source)]
-        calls = [w.catch_up.remote(end, 0) for w, end in zip(workers, ends, strict=True)]
-        stats = wait_for_actors(ray, calls)
+        result_refs = [
+            w.catch_up.remote(end, 0) for w, end in zip(workers, end_offsets, strict=True)
+        ]
+        stats = wait_for_actors(ray, result_refs)
         wait_for_actors(ray, [worker.land.remote() for worker in workers])
     return {outcome: sum(each[outcome] for each in stats) for outcome in OUTCOMES}
 

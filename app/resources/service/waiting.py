@@ -17,15 +17,19 @@ _POLL_SECONDS = 0.5
 
 
 def wait_for(
-    fetch: Callable[[], ResourceDocument], condition: str, timeout_s: float, *alternatives: str
+    fetch_resource: Callable[[], ResourceDocument],
+    condition: str,
+    timeout_s: float,
+    *alternatives: str,
 ) -> None:
     """Polls until a resource reaches the given phase or condition, or one of ``alternatives``.
 
-    ``fetch`` returns the current resource document. Raises Unavailable with the reason on timeout.
+    ``fetch_resource`` returns the current resource document. Raises Unavailable with the reason on
+    timeout.
     """
     deadline = time.monotonic() + timeout_s
     while True:
-        resource = fetch()
+        resource = fetch_resource()
         if any(_is_condition_met(resource, each) for each in (condition, *alternatives)):
             return
         if time.monotonic() >= deadline:
@@ -34,7 +38,7 @@ def wait_for(
 
 
 def wait_until_deleted(
-    fetch: Callable[[], ResourceDocument],
+    fetch_resource: Callable[[], ResourceDocument],
     fetch_status: Callable[[], Iterable[ProcessStatus]],
     timeout_s: float,
 ) -> None:
@@ -47,14 +51,14 @@ def wait_until_deleted(
     deadline, model = time.monotonic() + timeout_s, ""
     while True:
         try:
-            resource = fetch()
+            resource = fetch_resource()
         except NotFound:
-            remaining = [
+            draining_processes = [
                 row["process"] for row in fetch_status() if is_draining_row(row["process"], model)
             ]
-            if not remaining:
+            if not draining_processes:
                 return
-            message = f"{remaining[0]} is still serving after {timeout_s:g} s"
+            message = f"{draining_processes[0]} is still serving after {timeout_s:g} s"
             error = Unavailable(message, "Run tondo status.")
         else:
             address = f"{resource['kind']}/{resource['metadata']['name']}"
@@ -70,16 +74,19 @@ def _is_condition_met(resource: ResourceDocument, condition: str) -> bool:
     status, name = resource["status"], condition.lower()
     if status["observedGeneration"] < resource["metadata"]["generation"] and status["phase"]:
         return False
-    conditions = [each["type"].lower() for each in status["conditions"] if each["status"]]
-    return name in (status["phase"].lower(), *conditions)
+    true_conditions = [each["type"].lower() for each in status["conditions"] if each["status"]]
+    return name in (status["phase"].lower(), *true_conditions)
 
 
-def _timeout_error(resource: ResourceDocument, condition: str, timeout: float) -> Unavailable:
+def _timeout_error(resource: ResourceDocument, condition: str, timeout_s: float) -> Unavailable:
     address, status = f"{resource['kind']}/{resource['metadata']['name']}", resource["status"]
-    ready = next((each for each in status["conditions"] if each["type"] == "Ready"), None)
-    message = f": {ready['message']}" if ready and ready["message"] else ""
+    ready_condition = next((each for each in status["conditions"] if each["type"] == "Ready"), None)
+    message = (
+        f": {ready_condition['message']}" if ready_condition and ready_condition["message"] else ""
+    )
     phase = status["phase"] or "not reconciled yet"
     return Unavailable(
-        f"{address} is not {condition} after {timeout:g} s, but {phase}{message}",
-        (ready["hint"] if ready else "") or f"Run tondo why {address}, or tondo status.",
+        f"{address} is not {condition} after {timeout_s:g} s, but {phase}{message}",
+        (ready_condition["hint"] if ready_condition else "")
+        or f"Run tondo why {address}, or tondo status.",
     )
