@@ -33,11 +33,11 @@ def to_plain_number(number: Any) -> Any:
     return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
 
 
-def remove_float_noise(length: Any) -> Any:
+def remove_float_noise(value: Any) -> Any:
     """Removes floating-point error, so that ``hours(1) * 1.1`` equals ``minutes(66)``."""
-    if isinstance(length, float) and is_multiple(abs(length), 1):
-        return float(round(length))
-    return length
+    if isinstance(value, float) and is_multiple(abs(value), 1):
+        return float(round(value))
+    return value
 
 
 def _with_unit(number: Any, unit: int = 1) -> Any:
@@ -53,8 +53,10 @@ def _unit(number: Any) -> int:
 def _sum(operation: _Operation, a: Any, b: Any) -> Any:
     """Applies ``+``, ``-`` or ``%``, preserving the unit."""
     result = operation(to_plain_number(a), to_plain_number(b))
-    is_time = any(not is_duration(each) and each >= _MIN_TIMESTAMP for each in (a, b))
-    return result if is_time else _with_unit(result, max(_unit(a), _unit(b)))
+    has_timestamp = any(
+        not is_duration(operand) and operand >= _MIN_TIMESTAMP for operand in (a, b)
+    )
+    return result if has_timestamp else _with_unit(result, max(_unit(a), _unit(b)))
 
 
 def _product(operation: _Operation, a: Any, b: Any) -> Any:
@@ -92,7 +94,7 @@ def _operator_methods(rule: Callable[..., Any], operation: _Operation) -> tuple[
     def apply(a: Any, b: Any, other: Any) -> Any:
         is_time = isinstance(other, date | timedelta) or _numpy_kind(other) in ("m", "M")
         if is_time and operation not in (operator.mul, operator.pow):
-            return operation(*(_as_operand(each, other) for each in (a, b)))
+            return operation(*(_as_operand(operand, other) for operand in (a, b)))
         if getattr(other, "shape", None) == () and other.dtype.kind not in "iuf":
             return _apply_without_unit(operation, a, b)
         return rule(operation, a, b) if isinstance(other, Real) else NotImplemented

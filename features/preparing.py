@@ -41,13 +41,13 @@ def read_table(
         **options: The format options that ``Source`` accepts, such as ``times=``.
     """
     paths = [paths] if isinstance(paths, str | Path) else paths
-    parts = []
+    tables = []
     for file in data_files(paths):
         table, remarks = _read_with_warnings(_open_typed_rows(file, schema, options))
-        parts.append(table)
+        tables.append(table)
         for text in remarks:
             warnings.warn(text, stacklevel=3)
-    return pa.concat_tables(parts).combine_chunks()
+    return pa.concat_tables(tables).combine_chunks()
 
 
 @boundary
@@ -73,16 +73,16 @@ def read_files(
     files = [file for file in data_files(paths) if not file.name.startswith("~$")]  # Excel's locks
     order = file_order(file.path for file in files)
     files.sort(key=lambda file: (file.path.parent != folder, order(file.path)))
-    parts, remarks = {}, [*omission_remarks(paths)]
+    tables_by_path, remarks = {}, [*omission_remarks(paths)]
     headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:
         rows = _open_typed_rows(file, schema, options)
-        parts[file.path], file_remarks = _read_with_warnings(rows)
+        tables_by_path[file.path], file_remarks = _read_with_warnings(rows)
         remarks += file_remarks
         for column, header in rows.names.items():
             headers[column][str(file.path)] = header
-    remarks += [text for each in headers.values() for text in header_remarks(each)]
-    return parts, [*remarks, *range_remarks(parts)]
+    remarks += [text for spellings in headers.values() for text in header_remarks(spellings)]
+    return tables_by_path, [*remarks, *range_remarks(tables_by_path)]
 
 
 def _open_typed_rows(
@@ -95,16 +95,18 @@ def _open_typed_rows(
 def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
     file, schema = rows.file, rows.schema
     # A JSON file has no header: an object may omit any field.
-    if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
+    if file.kind != "json" and (missing_names := sorted(set(schema) - set(rows.columns))):
         raise BadInput(
-            f"{file.path} is missing these columns: {', '.join(missing)}",
+            f"{file.path} is missing these columns: {', '.join(missing_names)}",
             "Add them to the file, or remove them from the schema.",
         )
-    empty = pa.schema([(name, to_arrow(dtype)) for name, dtype in schema.items()]).empty_table()
-    table = pa.concat_tables([empty, *rows.tables()])
+    empty_table = pa.schema(
+        [(name, to_arrow(dtype)) for name, dtype in schema.items()]
+    ).empty_table()
+    table = pa.concat_tables([empty_table, *rows.tables()])
     remarks = [*rows.remarks.texts()]
     if rows.others:
         remarks.append(f"ignored columns: {', '.join(rows.others)}")
-    if blank := [name for name in schema if table[name].null_count == len(table) > 0]:
-        remarks.append(f"columns with only null values: {', '.join(blank)}")
+    if null_columns := [name for name in schema if table[name].null_count == len(table) > 0]:
+        remarks.append(f"columns with only null values: {', '.join(null_columns)}")
     return table, [text if file.name in text else f"{file.name}: {text}" for text in remarks]

@@ -66,19 +66,19 @@ def _annotations(kind: type) -> dict[str, Any]:
 
 
 def _matches_type(value: Any, annotation: Any) -> bool:
-    origin, parts = get_origin(annotation), get_args(annotation)
+    origin, type_args = get_origin(annotation), get_args(annotation)
     if origin in (Union, UnionType):
-        return any(_matches_type(value, part) for part in parts)
+        return any(_matches_type(value, arg) for arg in type_args)
     if origin is abc.Mapping:
         return isinstance(value, abc.Mapping) and all(
-            _matches_type(key, parts[0]) and _matches_type(item, parts[1])
+            _matches_type(key, type_args[0]) and _matches_type(item, type_args[1])
             for key, item in value.items()
         )
     if origin is tuple:
         if isinstance(value, str | bytes) or not isinstance(value, abc.Collection):
             return False
-        parts = parts[:1] * len(value) if parts[-1] is ... else parts
-        return len(value) == len(parts) and all(map(_matches_type, value, parts))
+        type_args = type_args[:1] * len(value) if type_args[-1] is ... else type_args
+        return len(value) == len(type_args) and all(map(_matches_type, value, type_args))
     if annotation is float:
         return isinstance(value, Real) and value == value  # not NaN, which no comparison catches
     if annotation is int:
@@ -89,14 +89,14 @@ def _matches_type(value: Any, annotation: Any) -> bool:
 
 
 def _describe_type(annotation: Any) -> str:
-    origin, parts = get_origin(annotation), get_args(annotation)
+    origin, type_args = get_origin(annotation), get_args(annotation)
     if origin in (Union, UnionType):
-        return " or ".join(map(_describe_type, parts))
+        return " or ".join(map(_describe_type, type_args))
     if origin is abc.Mapping:
-        return f"a dict that maps each name to {_describe_type(parts[1])}"
+        return f"a dict that maps each name to {_describe_type(type_args[1])}"
     if origin is tuple:
         return (
-            f"a {'list' if ... in parts else 'pair'} in which each item is "
-            f"{_describe_type(parts[0])}"
+            f"a {'list' if ... in type_args else 'pair'} in which each item is "
+            f"{_describe_type(type_args[0])}"
         )
     return _TYPE_DESCRIPTIONS.get(origin or annotation) or f"a {annotation.__name__} object"

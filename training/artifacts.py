@@ -112,10 +112,10 @@ class LocalArtifacts(ArtifactStore):
             self._empty_trash(before)
         return not path.exists()
 
-    def _empty_trash(self, before: int) -> None:
+    def _empty_trash(self, cutoff: int) -> None:
         """Completes pending deletions, but restores any artifact that was recently re-added."""
         for trash_path in self._root.glob(f"{_TRASH_PREFIX}*"):
-            if _stored_at(trash_path) >= before:
+            if _stored_at(trash_path) >= cutoff:
                 _move(trash_path, self.place(trash_path.name.removeprefix(_TRASH_PREFIX)))
             delete(trash_path)
 
@@ -140,12 +140,12 @@ class LocalArtifacts(ArtifactStore):
         return self._root / digest[:2] / digest
 
     @contextmanager
-    def _wrap_write_errors(self, what: str) -> Iterator[None]:
+    def _wrap_write_errors(self, description: str) -> Iterator[None]:
         try:
             yield
         except OSError as error:
             raise Unavailable(
-                f"{what} could not be stored in {self._root}: {error}",
+                f"{description} could not be stored in {self._root}: {error}",
                 "Check that the disk is writable and not full. No partial copy was left.",
             ) from error
 
@@ -153,16 +153,16 @@ class LocalArtifacts(ArtifactStore):
         path = self.place(digest)
         path.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".part-", dir=self._root) as folder:
-            copy = Path(folder) / digest
-            write(copy)
-            if tree_digest(copy) != digest:
+            staging_path = Path(folder) / digest
+            write(staging_path)
+            if tree_digest(staging_path) != digest:
                 raise DamagedData(
                     f"the content of artifact {digest[:12]}… does not match its digest",
                     "The source is damaged or changed during the copy. Store it again.",
                 )
-            _sync(copy)
-            os.utime(copy)
-            _move(copy, path)
+            _sync(staging_path)
+            os.utime(staging_path)
+            _move(staging_path, path)
         _sync_folder(path.parent)
 
 
@@ -187,17 +187,17 @@ def part_path(artifact_path: Path, name: str) -> Path:
     return folders[name]
 
 
-def copy_tree(source: Path, copy: Path) -> None:
+def copy_tree(source: Path, destination: Path) -> None:
     """Copies a file or a folder to a new path."""
     if source.is_file():
-        shutil.copyfile(source, copy)
+        shutil.copyfile(source, destination)
     else:
-        shutil.copytree(source, copy, copy_function=shutil.copyfile)
+        shutil.copytree(source, destination, copy_function=shutil.copyfile)
 
 
-def _move(copy: Path, artifact_path: Path) -> None:
+def _move(staging_path: Path, artifact_path: Path) -> None:
     try:
-        copy.rename(artifact_path)
+        staging_path.rename(artifact_path)
     except OSError:
         # Another process stored the same content first.
         if not artifact_path.exists():

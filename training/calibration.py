@@ -28,8 +28,8 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         return
     if scores.ndim == 1:
         rate, mean = labels.mean(), scores.mean()
-        is_large = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
-        if is_large and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
+        has_large_bias = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
+        if has_large_bias and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
             yield (
                 f"The predicted probabilities average {mean:.3g}, but the positive rate in the "
                 f"test set is {rate:.3g}. {_HINT}"
@@ -38,11 +38,11 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
     classes = labels.astype(np.int64)
     losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY))
-    constant = -np.log(np.bincount(classes)[classes] / len(classes))
-    if _is_significantly_positive(losses - constant):
+    baseline_losses = -np.log(np.bincount(classes)[classes] / len(classes))
+    if _is_significantly_positive(losses - baseline_losses):
         yield (
             f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than a "
-            f"constant prediction ({constant.mean():.4f}). {_HINT}"
+            f"constant prediction ({baseline_losses.mean():.4f}). {_HINT}"
         )
 
 

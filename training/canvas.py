@@ -382,8 +382,12 @@ class CanvasModel:
     @property
     def answers_several(self) -> bool:
         """Whether the model has multiple outputs per row."""
-        parts = {"quantiles": len(self.quantiles), "values": len(self.spine.labels()), "classes": 2}
-        return parts.get(self.answer_kind, 1) > 1
+        output_counts = {
+            "quantiles": len(self.quantiles),
+            "values": len(self.spine.labels()),
+            "classes": 2,
+        }
+        return output_counts.get(self.answer_kind, 1) > 1
 
     @property
     def left_out(self) -> frozenset[str]:
@@ -407,7 +411,7 @@ class CanvasModel:
         ``baselines`` and ``without`` are comma-separated lists, or ``none``. Any other name is a
         parameter of the framework.
         """
-        parameters, ends = dict(self.parameters), dict[str, Any]()
+        parameters, split_ends = dict(self.parameters), dict[str, Any]()
         changes: dict[str, Any] = {}
         for name, value in settings.items():
             if name in SETTINGS:
@@ -417,12 +421,14 @@ class CanvasModel:
             elif name in _FIT_SETTINGS:
                 changes[name] = value
             elif name in ENDS:
-                ends[name] = _parse_time(name, value)
+                split_ends[name] = _parse_time(name, value)
             elif isinstance(value, int):
                 parameters[name] = value if isinstance(value, bool) else _parse_int(name, value)
             else:
                 parameters[name] = value
-        return replace(self, split=self.split.ending(**ends), parameters=parameters, **changes)
+        return replace(
+            self, split=self.split.ending(**split_ends), parameters=parameters, **changes
+        )
 
     def settings(self) -> dict[str, Any]:
         """Returns all settings that affect the trained model, for its lineage."""

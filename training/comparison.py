@@ -68,10 +68,10 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
     folder = context.folder / "baselines" / service
     folder.mkdir(parents=True, exist_ok=True)
     run_id = f"{context.run_id}-{service}"
-    baseline = replace(context, model=model, frame=frame, folder=folder, run_id=run_id)
-    dataset = steps.prepare(baseline)
-    package = steps.assemble(baseline, dataset, steps.train(baseline, dataset))
-    return steps.evaluate(baseline, dataset, package)
+    baseline_context = replace(context, model=model, frame=frame, folder=folder, run_id=run_id)
+    dataset = steps.prepare(baseline_context)
+    package = steps.assemble(baseline_context, dataset, steps.train(baseline_context, dataset))
+    return steps.evaluate(baseline_context, dataset, package)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -126,16 +126,16 @@ def compare_with_champion(
             problem=f"it predicts {_describe_output(champion_answer)}, not "
             f"{_describe_output(answer)}"
         )
-    test, total = dataset.test, len(dataset.test.label)
-    unseen, is_certain = unseen_rows(model, test, champion.learned)
-    candidate = Predictions(outcomes(test, scores).take(unseen), answer)
+    test, row_count = dataset.test, len(dataset.test.label)
+    unseen_indexes, is_certain = unseen_rows(model, test, champion.learned)
+    candidate = Predictions(outcomes(test, scores).take(unseen_indexes), answer)
     problem = ""
-    if len(unseen) < total and (
-        len(unseen) < MIN_UNSEEN_ROWS or candidate.metric(model.metric) is None
+    if len(unseen_indexes) < row_count and (
+        len(unseen_indexes) < MIN_UNSEEN_ROWS or candidate.metric(model.metric) is None
     ):
-        amount = f"{total - len(unseen):,} of the" if len(unseen) else "all"
+        count_text = f"{row_count - len(unseen_indexes):,} of the" if len(unseen_indexes) else "all"
         verb = "was trained" if is_certain else "may have been trained"
-        problem = f"it {verb} on {amount} {total:,} test rows or on later data"
+        problem = f"it {verb} on {count_text} {row_count:,} test rows or on later data"
         if is_certain:
             return Comparison(problem=f"{problem}; test on newer rows, or use the champion's split")
     try:
@@ -150,15 +150,17 @@ def compare_with_champion(
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
         return Comparison(problem=problem, flattered=measure(champion_outcomes, champion_answer))
-    champion_predictions = Predictions(champion_outcomes.take(unseen), champion_answer)
+    champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
 
-    def margin(metric: str) -> float:
+    def compute_margin(metric: str) -> float:
         if (level := model.gates.significance) is None:
             return 0.0
-        groups = jackknife_groups(model, test.table)[unseen]
+        groups = jackknife_groups(model, test.table)[unseen_indexes]
         return significance_margin(metric, candidate, champion_predictions, groups, level)
 
-    comparison = Comparison(measure(champion_predictions.outcomes, champion_answer), margin=margin)
+    comparison = Comparison(
+        measure(champion_predictions.outcomes, champion_answer), margin=compute_margin
+    )
     if answer.kind == "values":
         rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
         remarks = weak_target_remarks(
@@ -170,28 +172,31 @@ def compare_with_champion(
             CHAMPION_TOLERANCE,
         )
         comparison = replace(comparison, remarks=tuple(remarks))
-    if len(unseen) == total:
+    if len(unseen_indexes) == row_count:
         return comparison
-    note = f"the {len(unseen):,} of {total:,} test rows that the champion was not trained on"
+    note = (
+        f"the {len(unseen_indexes):,} of {row_count:,} test rows "
+        "that the champion was not trained on"
+    )
     return replace(comparison, candidate=measure(candidate.outcomes, answer), note=note)
 
 
-def decline_remark(primary: str, current: Numbers, recorded: Numbers) -> str:
+def decline_remark(primary_metric: str, current_metrics: Numbers, recorded_metrics: Numbers) -> str:
     """Returns a warning if the champion scores so badly that the label may have changed, or "".
 
-    ``current`` contains the champion's metrics on the candidate's test rows, and ``recorded``
-    contains its original test metrics.
+    ``current_metrics`` contains the champion's metrics on the candidate's test rows, and
+    ``recorded_metrics`` contains its original test metrics.
     """
-    for metric in ("auc", primary):
-        value, before = current.get(metric), recorded.get(metric)
-        if value is not None and _has_collapsed(metric, value, before):
-            contrast = (
+    for metric in ("auc", primary_metric):
+        value, old_value = current_metrics.get(metric), recorded_metrics.get(metric)
+        if value is not None and _has_collapsed(metric, value, old_value):
+            detail = (
                 "worse than chance"
-                if before is None
-                else f"but was {score_text(before)} on its own test set"
+                if old_value is None
+                else f"but was {score_text(old_value)} on its own test set"
             )
             return (
-                f"The champion's {metric} is {score_text(value)} on these test rows, {contrast}. "
+                f"The champion's {metric} is {score_text(value)} on these test rows, {detail}. "
                 "The label or the data may have changed since it was trained. If the label "
                 "changed, this comparison is unreliable, and the new version's predictions will "
                 "mean something different to callers."
@@ -199,15 +204,15 @@ def decline_remark(primary: str, current: Numbers, recorded: Numbers) -> str:
     return ""
 
 
-def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
+def _has_collapsed(metric: str, value: float, old_value: float | None) -> bool:
     """Returns whether a score's lead over chance has halved, or an error metric has doubled."""
     if metric == "auc":
-        if before is None:
+        if old_value is None:
             return value < 0.5 - _AUC_NOISE
-        return value < min((before + 0.5) / 2, before - _AUC_NOISE)
-    if before is None:
+        return value < min((old_value + 0.5) / 2, old_value - _AUC_NOISE)
+    if old_value is None:
         return False
-    return value < before / 2 if metric in HIGHER_IS_BETTER else value > 2 * before
+    return value < old_value / 2 if metric in HIGHER_IS_BETTER else value > 2 * old_value
 
 
 def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> tuple[Ints, bool]:

@@ -46,7 +46,10 @@ class _RandomGuesses(Predictions):
 
 
 def check_against_constant(
-    model: CanvasModel, dataset: Dataset, test: Floats, validation: Callable[[], Floats | None]
+    model: CanvasModel,
+    dataset: Dataset,
+    test_scores: Floats,
+    score_validation: Callable[[], Floats | None],
 ) -> ConstantCheck:
     """Compares a model's primary test metric with the best constant baseline.
 
@@ -54,56 +57,71 @@ def check_against_constant(
     and the weighted rows that the model was trained on. For macro F1, the baseline is random
     guessing, which beats any constant.
 
-    ``test`` contains the model's test scores. ``validation`` returns its validation scores, or None
-    if it was trained on those rows, and is called only if the test result is not significant.
+    ``test_scores`` contains the model's test scores. ``score_validation`` returns its validation
+    scores, or None if it was trained on those rows, and is called only if the test result is not
+    significant.
     """
     metric, answer = model.metric, dataset.answer
-    candidate = _combine_predictions(answer, [dataset.test], test)
+    candidate = _combine_predictions(answer, [dataset.test], test_scores)
     value = candidate.metric(metric)
-    if value is None or not np.isfinite(test).any() or not np.isfinite(value):
+    if value is None or not np.isfinite(test_scores).any() or not np.isfinite(value):
         return ConstantCheck()  # the gates give the reason
 
-    def constant(fitted: Split, scored: Split, *, is_weighted: bool = False) -> Floats:
-        weights = recency_weights(model, fitted) if is_weighted else None
-        return constant_scores(answer, metric, fitted.label, scored.label, weights)
+    def predict_constant(
+        fit_split: Split, score_split: Split, *, is_weighted: bool = False
+    ) -> Floats:
+        weights = recency_weights(model, fit_split) if is_weighted else None
+        return constant_scores(answer, metric, fit_split.label, score_split.label, weights)
 
-    def reference(splits: Sequence[Split], scores: Floats) -> Predictions:
-        fixed = _combine_predictions(answer, splits, scores)
-        return _RandomGuesses(fixed.outcomes, answer) if metric == "f1" else fixed
+    def build_baseline(splits: Sequence[Split], scores: Floats) -> Predictions:
+        constant_predictions = _combine_predictions(answer, splits, scores)
+        return (
+            _RandomGuesses(constant_predictions.outcomes, answer)
+            if metric == "f1"
+            else constant_predictions
+        )
 
-    def lead(predictions: Predictions, other: Predictions) -> float:
+    def compute_lead(predictions: Predictions, other: Predictions) -> float:
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
 
     def is_significant(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
-        return lead(predictions, other) > significance_margin(
+        return compute_lead(predictions, other) > significance_margin(
             metric, predictions, other, groups, _SIGNIFICANCE
         )
 
     training_rows = concat_splits(dataset.train, dataset.validate) if model.refit else dataset.train
-    weighted = constant(training_rows, dataset.test, is_weighted=True)
-    unweighted = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
-    constants = [reference([dataset.test], scores) for scores in (*unweighted, weighted)]
-    best_constant = min(constants, key=lambda each: lead(candidate, each))
+    weighted_scores = predict_constant(training_rows, dataset.test, is_weighted=True)
+    unweighted_scores = (
+        predict_constant(fit_split, dataset.test) for fit_split in (dataset.train, dataset.validate)
+    )
+    baselines = [
+        build_baseline([dataset.test], scores) for scores in (*unweighted_scores, weighted_scores)
+    ]
+    best_constant = min(baselines, key=lambda baseline: compute_lead(candidate, baseline))
     baseline_score = best_constant.metric(metric) or 0.0
     baseline_name = (
         "random guessing" if isinstance(best_constant, _RandomGuesses) else "a constant prediction"
     )
-    if lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
+    if compute_lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
             f"{metric} {score_text(value)} is no better than {baseline_name} "
             f"({score_text(baseline_score)})"
         )
-    if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
+    if (
+        len(test_scores) > 1
+        and answer.kind != "retrieval"
+        and (test_scores == test_scores[0]).all()
+    ):
         return ConstantCheck("the model makes the same constant prediction for every test row")
     groups = jackknife_groups(model, dataset.test.table)
     if is_significant(candidate, best_constant, groups):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
     validation_groups = jackknife_groups(model, dataset.validate.table)
-    before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
-    if (validation_scores := validation()) is not None and is_significant(
-        _combine_predictions(answer, splits, np.concatenate([validation_scores, test])),
-        reference(splits, np.concatenate([before_refit, weighted])),
+    pre_refit_scores = predict_constant(dataset.train, dataset.validate, is_weighted=True)
+    if (validation_scores := score_validation()) is not None and is_significant(
+        _combine_predictions(answer, splits, np.concatenate([validation_scores, test_scores])),
+        build_baseline(splits, np.concatenate([pre_refit_scores, weighted_scores])),
         np.concatenate([validation_groups + groups.max() + 1, groups]),
     ):
         return ConstantCheck()
@@ -114,24 +132,24 @@ def check_against_constant(
 
 
 def constant_scores(
-    answer: Answer, metric: str, training: Floats, labels: Floats, weights: Floats | None = None
+    answer: Answer, metric: str, train_labels: Floats, labels: Floats, weights: Floats | None = None
 ) -> Floats:
-    """Fits the best constant to the ``training`` labels and returns one prediction per label.
+    """Fits the best constant to the ``train_labels`` labels and returns one prediction per label.
 
     For retrieval, the constant is a ranking of items by popularity, shared by all queries.
     """
     if answer.kind == "retrieval":
-        return _popularity_ranks(training, labels, weights)
+        return _popularity_ranks(train_labels, labels, weights)
     if answer.kind == "classes":
         # Classes that training does not have are -1.
-        counts = np.bincount(training.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
+        counts = np.bincount(train_labels.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
-        value = _quantiles(training, levels(answer), weights)
+        value = _quantiles(train_labels, levels(answer), weights)
     elif metric == "mae":
-        value = _quantiles(training, [0.5], weights)[0]
+        value = _quantiles(train_labels, [0.5], weights)[0]
     else:
-        value = np.average(training, axis=0, weights=weights)
+        value = np.average(train_labels, axis=0, weights=weights)
     return np.full(answer.shape(len(labels)), value, np.float64)
 
 
@@ -152,8 +170,8 @@ def _popularity_ranks(train_labels: Floats, labels: Floats, weights: Floats | No
 def _combine_predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:
     """Combines the predictions for several splits, keeping their query groups separate."""
     queries = [
-        split.group * len(splits) + number
-        for number, split in enumerate(splits)
+        split.group * len(splits) + index
+        for index, split in enumerate(splits)
         if split.group is not None
     ]
     labels = np.concatenate([split.label for split in splits])

@@ -96,16 +96,16 @@ class Dataset:
         self, columns: Sequence[MatrixColumn], build_matrix: Callable[[Split], Matrix]
     ) -> Dataset:
         """Returns a copy with different columns, using ``build_matrix`` to build each matrix."""
-        parts = (replace(part, matrix=build_matrix(part)) for part in self.splits().values())
-        train, validate, test = parts
+        splits = (replace(split, matrix=build_matrix(split)) for split in self.splits().values())
+        train, validate, test = splits
         return replace(self, columns=tuple(columns), train=train, validate=validate, test=test)
 
     def read_by(self, package: Package) -> Dataset:
         """Returns the dataset with its matrices rebuilt for a package's input columns."""
-        columns, current = package.manifest.columns, map(column_data, self.columns)
-        if not package.has_own_code and [*map(column_data, columns)] == [*current]:
+        columns, current_columns = package.manifest.columns, map(column_data, self.columns)
+        if not package.has_own_code and [*map(column_data, columns)] == [*current_columns]:
             return self
-        return self.reading(columns, lambda part: package.prepare_table(part.table))
+        return self.reading(columns, lambda split: package.prepare_table(split.table))
 
 
 def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
@@ -114,50 +114,55 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     Raises BadInput for a missing column or an empty split.
     """
     table = read_frame(model, frame)
-    labeled = table.filter(pc.is_valid(table.column(LABEL)))
-    parts = split_rows(model, labeled)
-    columns = _select_columns(model, frame.plan, labeled, parts["train"])
-    answer = _output_type(model, parts["train"])
+    labeled_rows = table.filter(pc.is_valid(table.column(LABEL)))
+    split_tables = split_rows(model, labeled_rows)
+    columns = _select_columns(model, frame.plan, labeled_rows, split_tables["train"])
+    answer = _output_type(model, split_tables["train"])
     prepare = compile_table(frame.plan, columns)
     return Dataset(
         frame.plan,
         columns,
-        **{name: _build_split(model, answer, part, prepare(part)) for name, part in parts.items()},
-        unlabelled=table.num_rows - labeled.num_rows,
-        outside=labeled.num_rows - sum(part.num_rows for part in parts.values()),
+        **{
+            name: _build_split(model, answer, rows, prepare(rows))
+            for name, rows in split_tables.items()
+        },
+        unlabelled=table.num_rows - labeled_rows.num_rows,
+        outside=labeled_rows.num_rows - sum(rows.num_rows for rows in split_tables.values()),
         answer=answer,
         inputs=unexpanded_columns(frame.plan, columns, model.columns is not None),
     )
 
 
 def _select_columns(
-    model: CanvasModel, plan: ServicePlan, rows: pa.Table, train: pa.Table
+    model: CanvasModel, plan: ServicePlan, rows: pa.Table, train_rows: pa.Table
 ) -> tuple[MatrixColumn, ...]:
     """Returns the input columns for the model's framework, minus the excluded columns."""
-    declared = model.columns
-    if declared is not None:
-        declared = {name: e for name, e in declared.items() if name not in model.left_out}
+    expressions = model.columns
+    if expressions is not None:
+        expressions = {name: e for name, e in expressions.items() if name not in model.left_out}
     if model.framework == "text":
         settings = resolve_network_settings(model.family, "text", model.parameters)
         tokenizer = pretrained_file(settings["pretrained"], "tokenizer.json").read_text("utf-8")
-        columns = token_columns(plan, declared, tokenizer, settings["max_tokens"])
+        columns = token_columns(plan, expressions, tokenizer, settings["max_tokens"])
     else:
         max_categories = MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
-        columns = matrix_columns(plan, declared, rows, train, max_categories)
-    included = tuple(column for column in columns if column.name not in model.left_out)
-    if not included:
+        columns = matrix_columns(plan, expressions, rows, train_rows, max_categories)
+    included_columns = tuple(column for column in columns if column.name not in model.left_out)
+    if not included_columns:
         raise BadInput(
             f"{model.family} excludes all of its columns", "Include at least one column."
         )
-    return included
+    return included_columns
 
 
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
     """Splits labeled rows, preserving their order. Raises BadInput if a split is empty."""
-    time, split = _read_timestamps(model, rows), model.split
-    parts = {k: select_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
-    for name, part in parts.items():
-        if part.num_rows:
+    timestamps, split = _read_timestamps(model, rows), model.split
+    split_tables = {
+        k: select_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()
+    }
+    for name, table in split_tables.items():
+        if table.num_rows:
             continue
         if split.columns and not rows.num_rows:
             raise BadInput(
@@ -169,8 +174,10 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
                 f"{model.family}: the random {name} split has no rows",
                 f"The split columns ({', '.join(split.columns)}) have too few distinct values.",
             )
-        raise BadInput(f"{model.family}: the {name} period has no labeled rows", _range_hint(time))
-    return parts
+        raise BadInput(
+            f"{model.family}: the {name} period has no labeled rows", _range_hint(timestamps)
+        )
+    return split_tables
 
 
 def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
@@ -212,21 +219,21 @@ def _read_timestamps(model: CanvasModel, table: pa.Table) -> Ints:
             "Store the column as UTC timestamps.",
         )
     micros = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
-    earliest = np.iinfo(np.int64).min
-    return np.asarray(micros.fill_null(earliest).to_numpy(), dtype=np.int64)
+    min_timestamp = np.iinfo(np.int64).min
+    return np.asarray(micros.fill_null(min_timestamp).to_numpy(), dtype=np.int64)
 
 
-def _range_hint(time: Ints) -> str:
-    if not time.size:
+def _range_hint(timestamps: Ints) -> str:
+    if not timestamps.size:
         return "Check the label definition: the label is null in every row."
-    first, last = (np.datetime64(int(t), "us") for t in (time.min(), time.max()))
-    return f"Choose periods within the data's time range, between {first} and {last} (UTC)."
+    start, end = (np.datetime64(int(t), "us") for t in (timestamps.min(), timestamps.max()))
+    return f"Choose periods within the data's time range, between {start} and {end} (UTC)."
 
 
-def _output_type(model: CanvasModel, train: pa.Table) -> Answer:
+def _output_type(model: CanvasModel, train_rows: pa.Table) -> Answer:
     """Returns the model's output type, taking any classes from the training rows."""
     if model.answer_kind == "classes":
-        classes = pc.unique(train.column(LABEL)).to_pylist()
+        classes = pc.unique(train_rows.column(LABEL)).to_pylist()
         if not 2 <= len(classes) <= MAX_CLASSES:
             raise BadInput(
                 f"{model.family} has {len(classes):,} classes in the train period, "
@@ -274,8 +281,8 @@ def _hash_names(names: pa.Array) -> Floats:
     """Hashes each name to 48 bits, which a float represents exactly."""
     codes = names.dictionary_encode()
     digests = [blake2b(name.encode(), digest_size=6) for name in codes.dictionary.to_pylist()]
-    numbers = np.array([int.from_bytes(digest.digest()) for digest in digests], np.float64)
-    return np.asarray(numbers[codes.indices.to_numpy()])
+    hashes = np.array([int.from_bytes(digest.digest()) for digest in digests], np.float64)
+    return np.asarray(hashes[codes.indices.to_numpy()])
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -326,8 +333,8 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Training
     """
     offset = 0
     with pq.ParquetFile(path) as file:
-        for number in range(file.num_row_groups):
-            table = file.read_row_group(number)
+        for row_group in range(file.num_row_groups):
+            table = file.read_row_group(row_group)
             yield _select_shard(table, (shard - offset) % shards, shard, shards)
             offset += table.num_rows
 
@@ -352,10 +359,10 @@ def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> Trai
 
 def concat_rows(parts: Iterable[TrainingRows]) -> TrainingRows:
     """Concatenates batches of rows in memory."""
-    first, *others = parts
-    if not others:
-        return first
-    batches = [first, *others]
+    first_part, *other_parts = parts
+    if not other_parts:
+        return first_part
+    batches = [first_part, *other_parts]
     groups = [part.group for part in batches if part.group is not None]
     weights = [part.weight for part in batches if part.weight is not None]
     return TrainingRows(

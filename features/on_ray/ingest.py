@@ -79,15 +79,15 @@ def ingest_on_ray(
     which case nothing is added and no files are left behind.
     """
     lake, paths = IcebergLake(lake_root), [Path(file).absolute() for file in files]
-    intake = plan_ingest(lake, source, paths, again=again, format=format, needed=needed)
-    source = intake.source
-    if not intake.todo:
-        return noop_report(lake, intake)
+    ingest_plan = plan_ingest(lake, source, paths, again=again, format=format, needed=needed)
+    source = ingest_plan.source
+    if not ingest_plan.todo:
+        return noop_report(lake, ingest_plan)
     max_timestamp = (clock or SystemClock()).now() + future_tolerance
-    validator = RowValidator(source, max_timestamp, future_tolerance, intake.is_first)
+    validator = RowValidator(source, max_timestamp, future_tolerance, ingest_plan.is_first)
     file_parts = [
         (rows, groups)
-        for rows in intake.todo
+        for rows in ingest_plan.todo
         for groups in (rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None])
     ]
     # No task sees the rows of the others, so uniqueness is decided here.
@@ -96,36 +96,42 @@ def ingest_on_ray(
         FileChunk(rows.file, rows.format, groups, positions)
         for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
     ]
-    stage = partial(stage_piece, lake.place, validator, again)
+    stage_task = partial(stage_piece, lake.place, validator, again)
     dead_letters = dead_letter_table(source).name
     with lake.writing(source.table), lake.writing(dead_letters):
         try:
-            run = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
-            staged = run("stage", stage, chunks)
+            runner = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
+            staged_chunks = runner("stage", stage_task, chunks)
             if staged_letters := [
-                result.letters for result in staged if result.letters is not None
+                result.letters for result in staged_chunks if result.letters is not None
             ]:
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
                     summary = {
                         REPEATED_ROWS_KEY: str(
-                            sum(result.counts["unexpected"] for result in staged)
+                            sum(result.counts["unexpected"] for result in staged_chunks)
                         )
                     }
-                    lake.commit(dead_letters, staged_letters, digest=intake.digest, summary=summary)
-            parts = [result.rows for result in staged]
-            snapshot = lake.commit(source.table, parts, digest=intake.digest, summary=intake.marks)
+                    lake.commit(
+                        dead_letters, staged_letters, digest=ingest_plan.digest, summary=summary
+                    )
+            staged_files = [result.rows for result in staged_chunks]
+            snapshot = lake.commit(
+                source.table, staged_files, digest=ingest_plan.digest, summary=ingest_plan.marks
+            )
         except BaseException:
             _discard(lake, source.table, [chunk.rows_id for chunk in chunks])
             if dead_letters in lake.tables():
                 _discard(lake, dead_letters, [chunk.letters_id for chunk in chunks])
             raise
-    counts = sum((result.counts for result in staged), Counter[str]())
-    existing_rows = sum(result.known for result in staged)
-    return intake.report(counts, snapshot, [result.remarks for result in staged], existing_rows)
+    counts = sum((result.counts for result in staged_chunks), Counter[str]())
+    existing_rows = sum(result.known for result in staged_chunks)
+    return ingest_plan.report(
+        counts, snapshot, [result.remarks for result in staged_chunks], existing_rows
+    )
 
 
 def stage_piece(
-    location: LakeLocation, shared_validator: RowValidator, again: bool, chunk: FileChunk
+    location: LakeLocation, shared_validator: RowValidator, reingest: bool, chunk: FileChunk
 ) -> StagedChunk:
     """Reads, converts and validates a chunk's rows, and stages them for a later commit.
 
@@ -138,9 +144,10 @@ def stage_piece(
     )
     validator.duplicates = chunk.duplicates
     file = TypedRows.of(chunk.file, source.columns, chunk.format)
-    with known_rows(lake, source, again) as existing:
+    with known_rows(lake, source, reingest) as existing_rows:
         new_rows = (
-            validator.accept(t, file.file.name, existing) for t in file.tables(chunk.row_groups)
+            validator.accept(t, file.file.name, existing_rows)
+            for t in file.tables(chunk.row_groups)
         )
         rows = lake.stage(source.table, new_rows, chunk.rows_id)
     dead_letters = None
@@ -148,7 +155,7 @@ def stage_piece(
         table = dead_letter_table(source)
         lake.create(table)
         dead_letters = lake.stage(table.name, validator.dead, chunk.letters_id)
-    return StagedChunk(rows, dead_letters, validator.counts, file.remarks, existing.count)
+    return StagedChunk(rows, dead_letters, validator.counts, file.remarks, existing_rows.count)
 
 
 def _discard(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:

@@ -55,8 +55,8 @@ class RayRunner:
             return []
         name = f"{self._job}:{stage}".replace(" ", "-")
         dataset = ray.data.range(len(work), override_num_blocks=len(work))
-        run = _batch_function(name, task, list(work))
-        dataset = dataset.map_batches(run, batch_size=None, **self._options)
+        run_batch = _batch_function(name, task, list(work))
+        dataset = dataset.map_batches(run_batch, batch_size=None, **self._options)
         dataset.set_name(name)
         indexed_results = sorted(self._iter_results(stage, dataset, len(work)), key=itemgetter(0))
         results = [result for _, result in indexed_results]
@@ -74,12 +74,14 @@ class RayRunner:
                 self._progress(f"{self._job} {stage}", completed_count, total)
 
 
-def _batch_function(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[Any], Any]:
+def _batch_function(
+    name: str, task: Callable[[Any], Any], work_items: list[Any]
+) -> Callable[[Any], Any]:
     def run(batch: dict[str, Any]) -> dict[str, Any]:
         # As bytes, because Ray Data would try to convert the results to Arrow columns. Objects as
         # items of a dataset take three times as long.
-        pieces = (work[int(index)] for index in batch["id"])
-        results = [cloudpickle.dumps(with_compute_time(_run_task)(task, piece)) for piece in pieces]
+        items = (work_items[int(index)] for index in batch["id"])
+        results = [cloudpickle.dumps(with_compute_time(_run_task)(task, item)) for item in items]
         return {"id": batch["id"], "result": results}
 
     run.__name__ = run.__qualname__ = name

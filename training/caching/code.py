@@ -70,18 +70,22 @@ class _Statement:
         self.binds = set(_bound_names(node))
         self.acts = not self.binds or not isinstance(node, _BINDING_NODES)
 
-    def affects(self, needed: set[str]) -> bool:
-        """Whether the statement defines or may mutate one of the ``needed`` names."""
-        may_mutate = self.acts and self.reads & needed
-        return ALL in needed or ALL in self.binds or bool(self.binds & needed or may_mutate)
+    def affects(self, needed_names: set[str]) -> bool:
+        """Whether the statement defines or may mutate one of the ``needed_names`` names."""
+        may_mutate = self.acts and self.reads & needed_names
+        return (
+            ALL in needed_names
+            or ALL in self.binds
+            or bool(self.binds & needed_names or may_mutate)
+        )
 
 
 def _bound_names(node: ast.AST) -> Iterator[str]:
     """Yields the module-level names that a statement binds."""
     if isinstance(node, _DOCSTRING_NODES):
         yield node.name
-        for inner in ast.walk(node):
-            yield from inner.names if isinstance(inner, ast.Global) else ()
+        for descendant in ast.walk(node):
+            yield from descendant.names if isinstance(descendant, ast.Global) else ()
         return
     if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
         yield node.id
@@ -133,13 +137,13 @@ class _CodeTracer:
         while statements := list(module.new_dependencies()):
             for statement in statements:
                 module.needed |= statement.reads
-                imported = [
+                imported_names = [
                     pair for node in statement.imports for pair in self._resolve_import(path, node)
                 ]
                 if statement.names & _DYNAMIC_CALLS:
                     files = (file for folder in self._folders for file in folder.rglob("*.py"))
-                    imported += [(file.resolve(), ALL) for file in files]
-                for file, name in imported:
+                    imported_names += [(file.resolve(), ALL) for file in files]
+                for file, name in imported_names:
                     self.follow(file, name)
 
     def code(self) -> Code:

@@ -77,12 +77,12 @@ def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> Can
     return replace(model, **{k: v for k, v in changes.items() if k not in names})
 
 
-def step_cache_key(step: str, code: Code, model: CanvasModel, inputs: Sequence[str]) -> str:
-    """Returns a step's cache key, given the digests of its ``inputs``.
+def step_cache_key(step: str, code: Code, model: CanvasModel, input_digests: Sequence[str]) -> str:
+    """Returns a step's cache key, given the digests of its ``input_digests``.
 
     Raises BadInput if the model cannot be serialized.
     """
-    return digest_of(step, code.digest, definition_data(model), list(inputs))
+    return digest_of(step, code.digest, definition_data(model), list(input_digests))
 
 
 def definition_data(model: CanvasModel) -> dict[str, Any]:
@@ -91,8 +91,8 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
     data = {name: writer.data(getattr(model, name)) for name in names}
     if model.gates.significance is None:  # keeps the digests that earlier releases recorded
         del data["gates"]["fields"]["significance"]
-    pretrained = str(model.parameters.get("pretrained", ""))
-    if pretrained and (folder := Path(pretrained).expanduser()).is_dir():
+    pretrained_model = str(model.parameters.get("pretrained", ""))
+    if pretrained_model and (folder := Path(pretrained_model).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)
     return data
 

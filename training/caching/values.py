@@ -66,8 +66,10 @@ class ValueWriter:
         kind = type(value)
         if not (is_dataclass(value) and kind.__module__.startswith(_MODULE_PREFIX)):
             raise BadInput(f"a value of type {kind.__qualname__} cannot be cached")
-        parts = {part.name: self.data(getattr(value, part.name)) for part in fields(value)}
-        return {"is": f"{kind.__module__}:{kind.__qualname__}", "fields": parts}
+        field_values = {
+            field.name: self.data(getattr(value, field.name)) for field in fields(value)
+        }
+        return {"is": f"{kind.__module__}:{kind.__qualname__}", "fields": field_values}
 
     def _write_file(self, value: Any, write: Callable[[Path, Any], object]) -> str:
         if self._folder is None:
@@ -133,11 +135,13 @@ _FILE_WRITERS: tuple[tuple[type, str, Callable[[Path, Any], object]], ...] = (
 )
 
 
-def _build_dataclass(kind: str, parts: dict[str, Any]) -> Any:
-    module, _, name = kind.partition(":")
-    dataclass = (
+def _build_dataclass(class_path: str, field_values: dict[str, Any]) -> Any:
+    module, _, name = class_path.partition(":")
+    dataclass_type = (
         getattr(import_module(module), name, None) if module.startswith(_MODULE_PREFIX) else None
     )
-    if not is_dataclass(dataclass):
-        raise DamagedData(f"a cached output has type {kind}, which is unknown to this release")
-    return dataclass(**parts)  # type: ignore[operator]
+    if not is_dataclass(dataclass_type):
+        raise DamagedData(
+            f"a cached output has type {class_path}, which is unknown to this release"
+        )
+    return dataclass_type(**field_values)  # type: ignore[operator]

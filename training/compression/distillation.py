@@ -36,14 +36,16 @@ def distillation_blocker(teacher: Package) -> str:
 
 
 def build_student(
-    model: CanvasModel, version: int, teacher: Package, served: pa.Table | None = None
+    model: CanvasModel, version: int, teacher: Package, served_rows: pa.Table | None = None
 ) -> CanvasModel:
     """Returns a small tree model that trains on the scores of ``teacher``.
 
-    ``version`` is the teacher's version. The teacher scores the training rows and the ``served``
-    rows, which need no labels.
+    ``version`` is the teacher's version. The teacher scores the training rows and ``served_rows``,
+    which need no labels.
     """
-    lineage = {STUDENT_OF: version} | ({} if served is None else {SERVED_ROWS: served.num_rows})
+    lineage = {STUDENT_OF: version} | (
+        {} if served_rows is None else {SERVED_ROWS: served_rows.num_rows}
+    )
     return replace(
         model,
         framework="xgboost",
@@ -51,25 +53,27 @@ def build_student(
         parameters={**_STUDENT_PARAMETERS, **lineage},
         rounds=_ROUNDS,
         early_stopping=_PATIENCE,
-        train=lambda context, dataset: _distill(context, dataset, teacher, served),
+        train=lambda context, dataset: _distill(context, dataset, teacher, served_rows),
     )
 
 
 def _distill(
-    context: RunContext, dataset: Dataset, teacher: Package, served: pa.Table | None
+    context: RunContext, dataset: Dataset, teacher: Package, served_rows: pa.Table | None
 ) -> FittedModel:
     from tondo.training.trainers.xgboost import LocalTrainer
 
-    train, validate = (
+    train_split, validation_split = (
         replace(split, label=_teacher_scores(teacher, split.table), group=None)
         for split in (dataset.train, dataset.validate)
     )
-    if served is not None:
-        train = _add_served_rows(train, dataset, teacher, served)
+    if served_rows is not None:
+        train_split = _add_served_rows(train_split, dataset, teacher, served_rows)
     # Ranking scores are distilled as a plain regression.
     kind = "probability" if dataset.answer.kind == "probability" else "value"
     model = replace(context.model, answer=kind, metric="", parameters=_STUDENT_PARAMETERS)
-    student_dataset = replace(dataset, train=train, validate=validate, answer=Answer(kind))
+    student_dataset = replace(
+        dataset, train=train_split, validate=validation_split, answer=Answer(kind)
+    )
     return steps.fit(replace(context, model=model, trainer=LocalTrainer()), student_dataset)
 
 
@@ -77,13 +81,15 @@ def _teacher_scores(teacher: Package, rows: pa.Table) -> Floats:
     return teacher.open_runtime().predict(teacher.prepare_table(rows))
 
 
-def _add_served_rows(train: Split, dataset: Dataset, teacher: Package, served: pa.Table) -> Split:
+def _add_served_rows(
+    train: Split, dataset: Dataset, teacher: Package, served_rows: pa.Table
+) -> Split:
     """Adds logged serving rows to the training split, excluding test rows to avoid leakage."""
-    matrix = compile_table(dataset.plan, dataset.columns)(served)
+    matrix = compile_table(dataset.plan, dataset.columns)(served_rows)
     test_rows = {row.tobytes() for row in dataset.test.matrix}
     is_new = np.array([row.tobytes() not in test_rows for row in matrix], dtype=bool)
     return replace(
         train,
         matrix=np.concatenate([train.matrix, matrix[is_new]]),
-        label=np.concatenate([train.label, _teacher_scores(teacher, served)[is_new]]),
+        label=np.concatenate([train.label, _teacher_scores(teacher, served_rows)[is_new]]),
     )

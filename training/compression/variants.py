@@ -54,31 +54,33 @@ def build_variants(
     version: int,
     package: Package,
     max_loss: float,
-    served: pa.Table | None = None,
+    served_rows: pa.Table | None = None,
 ) -> tuple[list[Variant], dict[str, str]]:
     """Returns the original and its variants, plus the reason for each skipped variant.
 
     ``context`` belongs to the run that produced ``package``. ``max_loss`` is how much worse the
-    primary metric may get. A student also trains on ``served`` rows, which need no labels.
+    primary metric may get. A student also trains on ``served_rows`` rows, which need no labels.
     """
-    model, reasons = context.model, dict[str, str]()
+    model, skip_reasons = context.model, dict[str, str]()
     dataset = (model.prepare or steps.prepare)(context)
     models = {ORIGINAL: (model, package)}
-    if pruned := _prune(context, package, dataset.validate, max_loss * _PRUNING_BUDGET):
-        models[PRUNED] = pruned
+    if pruned_model := _prune(context, package, dataset.validate, max_loss * _PRUNING_BUDGET):
+        models[PRUNED] = pruned_model
     else:
-        reasons[PRUNED] = "every column is needed"
+        skip_reasons[PRUNED] = "every column is needed"
     if reason := distillation_blocker(package):
-        reasons[STUDENT] = reason
+        skip_reasons[STUDENT] = reason
     else:
-        student_model = build_student(pruned[0] if pruned else model, version, package, served)
+        student_model = build_student(
+            pruned_model[0] if pruned_model else model, version, package, served_rows
+        )
         models[STUDENT] = _build_variant(context, student_model, STUDENT)
     if package.manifest.framework == "torch":
         try:
-            models[INT8] = _build_int8(context, *(pruned or (model, package)))
+            models[INT8] = _build_int8(context, *(pruned_model or (model, package)))
         except BadInput as error:
-            reasons[INT8] = error.what
-    return _measure_variants(models, dataset.test), reasons
+            skip_reasons[INT8] = error.what
+    return _measure_variants(models, dataset.test), skip_reasons
 
 
 def select_variant(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
@@ -87,23 +89,29 @@ def select_variant(variants: Sequence[Variant], max_loss: float) -> tuple[Varian
     Ties go to the fewest columns, then to the smallest package. The original must be listed first,
     and wins if no variant is cheaper.
     """
-    eligible = [variant for variant in variants if variant.loss <= max_loss]
-    fastest = min(variant.profile["row_us"] for variant in eligible)
-    tied = [variant for variant in eligible if variant.profile["row_us"] <= fastest * _TIE_RATIO]
-    best = min(tied, key=lambda variant: (variant.columns, variant.profile["package_bytes"]))
-    limit = f"within {max_loss:.3g} of the original's {best.model.metric}"
-    if best.name != ORIGINAL:
-        return best, f"{best.name} is the cheapest variant {limit}"
-    if len(eligible) == 1:
-        return best, f"keeping the original: no variant is {limit}"
-    return best, f"keeping the original: no variant {limit} is cheaper"
+    eligible_variants = [variant for variant in variants if variant.loss <= max_loss]
+    min_latency_us = min(variant.profile["row_us"] for variant in eligible_variants)
+    tied_variants = [
+        variant
+        for variant in eligible_variants
+        if variant.profile["row_us"] <= min_latency_us * _TIE_RATIO
+    ]
+    best_variant = min(
+        tied_variants, key=lambda variant: (variant.columns, variant.profile["package_bytes"])
+    )
+    limit_text = f"within {max_loss:.3g} of the original's {best_variant.model.metric}"
+    if best_variant.name != ORIGINAL:
+        return best_variant, f"{best_variant.name} is the cheapest variant {limit_text}"
+    if len(eligible_variants) == 1:
+        return best_variant, f"keeping the original: no variant is {limit_text}"
+    return best_variant, f"keeping the original: no variant {limit_text} is cheaper"
 
 
-def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Variant]:
+def _measure_variants(models: Mapping[str, BuiltModel], test_split: Split) -> list[Variant]:
     """Measures the models in interleaved passes, to even out noise from other processes."""
     packages = [package for _, package in models.values()]
     passes = [[profile_of(package) for package in packages] for _ in range(_TURNS)]
-    values = [_primary_metric(package, test) for package in packages]
+    values = [_primary_metric(package, test_split) for package in packages]
     return [
         Variant(
             name=name,
@@ -120,24 +128,26 @@ def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Var
 
 
 def _prune(
-    context: RunContext, package: Package, validate: Split, max_loss: float
+    context: RunContext, package: Package, validation_split: Split, max_loss: float
 ) -> BuiltModel | None:
     """Binary-searches for the fewest columns that degrade the metric by at most ``max_loss``."""
-    model, baseline = context.model, _primary_metric(package, validate)
-    names, best = _columns_by_importance(package, validate), None
+    model, baseline = context.model, _primary_metric(package, validation_split)
+    names, best_variant = _columns_by_importance(package, validation_split), None
     safe_count, unsafe_count = 0, len(names)
     while unsafe_count - safe_count > 1:
         count = (safe_count + unsafe_count) // 2
         candidate = replace(model, without=(*model.without, *names[:count]))
         variant = _build_variant(context, candidate, f"without {count} columns")
         if (
-            _metric_degradation(model.metric, baseline, _primary_metric(variant[1], validate))
+            _metric_degradation(
+                model.metric, baseline, _primary_metric(variant[1], validation_split)
+            )
             <= max_loss
         ):
-            safe_count, best = count, variant
+            safe_count, best_variant = count, variant
         else:
             unsafe_count = count
-    return best
+    return best_variant
 
 
 def _columns_by_importance(package: Package, split: Split) -> list[str]:
@@ -157,8 +167,8 @@ def _columns_by_importance(package: Package, split: Split) -> list[str]:
         inputs_of(package),
     )
     pairs = zip(losses, feature_names(package), strict=True)
-    order = sorted((loss, name) for loss, name in pairs if loss is not None)
-    return [name for _, name in order] if len(order) == len(losses) else []
+    ranked_columns = sorted((loss, name) for loss, name in pairs if loss is not None)
+    return [name for _, name in ranked_columns] if len(ranked_columns) == len(losses) else []
 
 
 def _build_int8(context: RunContext, model: CanvasModel, package: Package) -> BuiltModel:
@@ -166,29 +176,31 @@ def _build_int8(context: RunContext, model: CanvasModel, package: Package) -> Bu
     from tondo.training.trainers.networks import quantize_network
 
     manifest, content = package.manifest, (package.path / FILES["torch"]).read_bytes()
-    fitted = quantize_network(
+    quantized_model = quantize_network(
         FittedModel(content, 0, {}, 0.0, manifest.framework, manifest.framework_version)
     )
     parameters = {**model.parameters, "int8": True}
-    int8 = replace(model, parameters=parameters, train=lambda context, dataset: fitted)
-    return _build_variant(context, int8, INT8)
+    int8_model = replace(
+        model, parameters=parameters, train=lambda context, dataset: quantized_model
+    )
+    return _build_variant(context, int8_model, INT8)
 
 
 def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltModel:
     context.report(Progress(name))
     suffix = name.replace(" ", "-")
-    run, folder = f"{context.run_id}-{suffix}", context.folder / suffix
-    variant_context = replace(context, model=model, folder=folder, run_id=run)
+    run_id, folder = f"{context.run_id}-{suffix}", context.folder / suffix
+    variant_context = replace(context, model=model, folder=folder, run_id=run_id)
     dataset = (model.prepare or steps.prepare)(variant_context)
-    fitted = (model.train or steps.train)(variant_context, dataset)
-    package = (model.assemble or steps.assemble)(variant_context, dataset, fitted)
-    return replace(model, train=lambda context, dataset: fitted), package
+    fitted_model = (model.train or steps.train)(variant_context, dataset)
+    package = (model.assemble or steps.assemble)(variant_context, dataset, fitted_model)
+    return replace(model, train=lambda context, dataset: fitted_model), package
 
 
 def _primary_metric(package: Package, split: Split) -> float:
-    answer, metric = package.manifest.answer, package.manifest.primary_metric
-    score = package.open_runtime().predict(package.prepare_table(split.table))
-    value = MEASURES[answer.kind][metric](outcomes(split, score), answer)
+    output_spec, metric = package.manifest.answer, package.manifest.primary_metric
+    scores = package.open_runtime().predict(package.prepare_table(split.table))
+    value = MEASURES[output_spec.kind][metric](outcomes(split, scores), output_spec)
     if value is None:
         raise BadInput(f"{metric} cannot be measured: all labels belong to the same class")
     return value

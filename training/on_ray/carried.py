@@ -27,9 +27,9 @@ class SharedFile:
         """Returns the path of a local copy, which exists until this process exits."""
         path = scratch_folder() / f"{self.pieces[0].hex()}-{self.name}"
         if not path.exists():
-            with atomic_write(path) as temporary, temporary.open("wb") as file:
-                for piece in self.pieces:
-                    file.write(ray.get(piece))
+            with atomic_write(path) as temp_path, temp_path.open("wb") as file:
+                for chunk in self.pieces:
+                    file.write(ray.get(chunk))
         return path
 
 
@@ -44,5 +44,5 @@ def with_files(job: TrainingJob, files: Sequence[SharedFile]) -> TrainingJob:
     """Returns the job with local copies of its data files, if any were transferred."""
     if not files:
         return job
-    train, validate = (file.copy() for file in files)
-    return replace(job, train=train, validate=validate)
+    train_path, validation_path = (file.copy() for file in files)
+    return replace(job, train=train_path, validate=validation_path)

@@ -48,8 +48,8 @@ class FileWorkerStore(WorkerStore):
 
     def write(self, name: str, data: object) -> None:
         path = self._path(name)
-        with atomic_write(path, unique_temporary(path)) as temporary:
-            temporary.write_bytes(orjson.dumps(data))
+        with atomic_write(path, unique_temporary(path)) as temp_path:
+            temp_path.write_bytes(orjson.dumps(data))
 
     def remove(self, name: str) -> None:
         self._path(name).unlink(missing_ok=True)

@@ -105,8 +105,8 @@ class RayTrainer(Trainer):
         with _ray_train_environment(), _forward_progress(store, report), _record_usage(store):
             result = self._result(job, store, self._failures)
         if error := store.read(_ERROR):
-            what, hint, transient = error
-            raise (Unavailable if transient else TrainingError)(what, hint)
+            message, hint, is_transient = error
+            raise (Unavailable if is_transient else TrainingError)(message, hint)
         if result.checkpoint is None:
             raise TrainingError(
                 f"{job.name} ended without a checkpoint",
@@ -114,8 +114,8 @@ class RayTrainer(Trainer):
             )
         checkpoint, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - start_time
         attempts = len(store.read(_ATTEMPTS))
-        fitted = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
-        return replace(fitted, from_disk=bool(store.read(_FROM_DISK)))
+        fitted_model = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
+        return replace(fitted_model, from_disk=bool(store.read(_FROM_DISK)))
 
     def _open_store(self, job: TrainingJob) -> WorkerStore:
         if not self._is_shared:
@@ -202,9 +202,9 @@ def _install_sigterm_handler() -> None:
     """Handles SIGTERM as a preemption notice. Must be called from the main thread."""
     previous_handler = signal.getsignal(signal.SIGTERM)
 
-    def on_sigterm(number: int, frame: Any) -> None:
+    def on_sigterm(signum: int, frame: Any) -> None:
         if _PREEMPTED.is_set() and callable(previous_handler):
-            previous_handler(number, frame)  # a second SIGTERM stops the process
+            previous_handler(signum, frame)  # a second SIGTERM stops the process
         _PREEMPTED.set()
 
     signal.signal(signal.SIGTERM, on_sigterm)
@@ -212,9 +212,9 @@ def _install_sigterm_handler() -> None:
 
 def _watch_node() -> None:
     """Signals preemption when this worker's node starts draining."""
-    node = ray.get_runtime_context().get_node_id()
+    node_id = ray.get_runtime_context().get_node_id()
     while not _PREEMPTED.wait(_DRAIN_POLL_SECONDS):
-        if is_draining(node):
+        if is_draining(node_id):
             _PREEMPTED.set()
 
 
@@ -233,8 +233,8 @@ def _train_worker(config: dict[str, Any]) -> bool:
     rank, world_size = context.get_world_rank(), context.get_world_size()
     if store.read(_ERROR):
         return False
-    latest = ray.train.get_checkpoint()
-    start = _load_checkpoint(latest) if latest else Checkpoint()
+    latest_checkpoint = ray.train.get_checkpoint()
+    start = _load_checkpoint(latest_checkpoint) if latest_checkpoint else Checkpoint()
     if rank == 0:
         attempts = store.read(_ATTEMPTS) or []
         store.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
@@ -244,22 +244,22 @@ def _train_worker(config: dict[str, Any]) -> bool:
     if config["framework"] == "lightgbm" and world_size > 1:
         job = _with_network_parameters(job)
     # Workers of an earlier attempt may still be shutting down.
-    attempt = ray.get_runtime_context().get_placement_group_id()
-    notice = PreemptionNotice(store, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
+    attempt_id = ray.get_runtime_context().get_placement_group_id()
+    notice = PreemptionNotice(store, f"notice-{attempt_id}", world_size, _PREEMPTED.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
-    def save(checkpoint: Checkpoint) -> None:
+    def save_checkpoint(checkpoint: Checkpoint) -> None:
         store.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
         _report_checkpoint(checkpoint, job, store, rank)
         if notice.is_over(checkpoint.rounds):
             raise _Preempted
 
     try:
-        read: ReadParts = config["read"]
-        rows = trainer.load_rows(job, rank, world_size, read)
+        read_shard: ReadParts = config["read"]
+        rows = trainer.load_rows(job, rank, world_size, read_shard)
         if rows.from_disk:
             store.write(_FROM_DISK, True)
-        trainer.train(rows, job, start, save, notice.is_last)
+        trainer.train(rows, job, start, save_checkpoint, notice.is_last)
     except _Preempted:
         return True
     except TondoError as error:
@@ -324,15 +324,15 @@ def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
     if report is silent:
         yield
         return
-    stop = threading.Event()
+    stop_event = threading.Event()
 
     def poll() -> None:
-        latest, is_stopped = None, False
+        last_progress, is_stopped = None, False
         while not is_stopped:
-            is_stopped = stop.wait(_POLL_SECONDS)
+            is_stopped = stop_event.wait(_POLL_SECONDS)
             progress = store.read(_PROGRESS)
-            if progress != latest:
-                latest = progress
+            if progress != last_progress:
+                last_progress = progress
                 report(Progress("train", *progress))
 
     thread = threading.Thread(target=poll, daemon=True)
@@ -340,19 +340,19 @@ def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
     try:
         yield
     finally:
-        stop.set()
+        stop_event.set()
         thread.join()
 
 
 @contextmanager
 def _ray_train_environment() -> Iterator[None]:
     """Sets the environment variables that Ray Train reads when it starts a run."""
-    previous = {name: os.environ.get(name) for name in _ENVIRONMENT}
+    previous_env = {name: os.environ.get(name) for name in _ENVIRONMENT}
     os.environ.update(_ENVIRONMENT)
     try:
         yield
     finally:
-        for name, value in previous.items():
+        for name, value in previous_env.items():
             os.environ.pop(name)
             if value is not None:
                 os.environ[name] = value

@@ -23,22 +23,23 @@ if TYPE_CHECKING:
 SIDES = ("query", "item")
 
 
-def tower_contents(content: PackageContent, model: Path) -> dict[str, PackageContent]:
+def tower_contents(content: PackageContent, model_path: Path) -> dict[str, PackageContent]:
     """Returns each tower's package content by name, or {} for other models.
 
-    ``model`` is the full model's file. Each tower gets its own service name, such as
+    ``model_path`` is the full model's file. Each tower gets its own service name, such as
     ``SERVICE.item``, so that the log distinguishes embeddings from pair scores.
     """
-    towers = read_architecture(model) if content.framework == "torch" else None
-    if towers is None or towers.module != "towers":
+    architecture = read_architecture(model_path) if content.framework == "torch" else None
+    if architecture is None or architecture.module != "towers":
         return {}
-    item_indexes = towers.arguments["items"]
+    item_indexes = architecture.arguments["items"]
     query_indexes = [
-        index for index in range(towers.arguments["columns"]) if index not in item_indexes
+        index for index in range(architecture.arguments["columns"]) if index not in item_indexes
     ]
-    sides = zip(SIDES, (query_indexes, item_indexes), strict=True)
+    tower_indexes = zip(SIDES, (query_indexes, item_indexes), strict=True)
     return {
-        side: _build_tower_content(content, model, towers, side, indexes) for side, indexes in sides
+        tower_name: _build_tower_content(content, model_path, architecture, tower_name, indexes)
+        for tower_name, indexes in tower_indexes
     }
 
 
@@ -51,9 +52,16 @@ def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePla
 
 
 def _build_tower_content(
-    content: PackageContent, model: Path, towers: Architecture, side: str, indexes: Sequence[int]
+    content: PackageContent,
+    model_path: Path,
+    architecture: Architecture,
+    tower_name: str,
+    indexes: Sequence[int],
 ) -> PackageContent:
-    tower, names = Architecture("tower", towers.arguments[side]), input_names(content.columns)
+    tower, names = (
+        Architecture("tower", architecture.arguments[tower_name]),
+        input_names(content.columns),
+    )
     inputs = {names[index] for index in indexes}
     columns = tuple(
         column for column in content.columns if inputs.intersection(input_names([column]))
@@ -62,9 +70,9 @@ def _build_tower_content(
     outputs = {output.column for output in plan.outputs}
     return replace(
         content,
-        plan=replace(plan, name=f"{plan.name}.{side}"),
+        plan=replace(plan, name=f"{plan.name}.{tower_name}"),
         columns=columns,
-        model=extract_submodule(model, side, tower),
+        model=extract_submodule(model_path, tower_name, tower),
         reference={k: v for k, v in content.reference.items() if k.partition("[")[0] in outputs},
         score_rows=content.score_rows[:, indexes],
         expected=None,

@@ -64,24 +64,24 @@ def compare_samples(path: Path, digest: str) -> Validation:
         if (path / name).exists():
             check_structure(kind, path / name, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
-    expected = package.manifest.answer.sort_quantiles(recorded_scores(samples))
+    expected_scores = package.manifest.answer.sort_quantiles(recorded_scores(samples))
     row_scores = runtime.predict(package.prepare(to_serving_rows(package.plan, samples)))
     table_scores = runtime.predict(package.prepare_table(samples))
     max_difference = max(
-        difference_from_recorded(expected, row_scores),
-        difference_from_recorded(expected, table_scores),
+        difference_from_recorded(expected_scores, row_scores),
+        difference_from_recorded(expected_scores, table_scores),
     )
     if max_difference > RECORDED_TOLERANCE:
         raise DamagedData(f"predictions differ from those recorded by {max_difference:.2g}")
-    return Validation(len(expected), max_difference, resident_bytes(package))
+    return Validation(len(expected_scores), max_difference, resident_bytes(package))
 
 
-def difference_from_recorded(recorded: Floats, scores: Floats) -> float:
+def difference_from_recorded(expected_scores: Floats, scores: Floats) -> float:
     """Returns the largest score difference, treating matching NaN or infinity as equal."""
-    if recorded.shape != scores.shape:
+    if expected_scores.shape != scores.shape:
         return float("inf")
-    differs = (recorded != scores) & ~(np.isnan(recorded) & np.isnan(scores))
-    return difference(recorded[differs], scores[differs])
+    is_different = (expected_scores != scores) & ~(np.isnan(expected_scores) & np.isnan(scores))
+    return difference(expected_scores[is_different], scores[is_different])
 
 
 def _compare(path: str, digest: str) -> bytes:

@@ -86,7 +86,9 @@ def write_package(folder: Path, content: PackageContent) -> Package:
         sample_scores, holdout_scores = _score_and_validate(folder, content, runtime, matrix)
     write_samples(folder, outputs, sample_scores)
     scores = content.answer.series(holdout_scores)
-    baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
+    baseline = Baseline(
+        content.reference, {name: bins_of(series) for name, series in scores.items()}
+    )
     (folder / BASELINE).write_bytes(orjson.dumps(baseline.data()))
     manifest = Manifest(
         family=content.family,
@@ -100,8 +102,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
         primary_metric=content.primary_metric,
     )
     (folder / MANIFEST).write_bytes(orjson.dumps(manifest.data()))
-    for name, side in tower_contents(content, folder / FILES[content.framework]).items():
-        write_package(folder / name, side)
+    for name, tower_content in tower_contents(content, folder / FILES[content.framework]).items():
+        write_package(folder / name, tower_content)
     return load_package(folder, tree_digest(folder))
 
 
@@ -122,11 +124,11 @@ def _select_runtime(
     folder: Path, content: PackageContent, samples: Matrix
 ) -> tuple[Parity, Runtime]:
     """Runs the parity check and returns its result with the selected runtime."""
-    kind, answer = content.framework, content.answer
+    kind, output_spec = content.framework, content.answer
     if kind in ("xgboost", "lightgbm"):
         parity = decide_parity(folder, kind, samples, category_sizes(content.columns))
-        return parity, with_retries(lambda: open_runtime(parity.served, folder, answer))
-    runtime = with_retries(lambda: open_runtime(kind, folder, answer))
+        return parity, with_retries(lambda: open_runtime(parity.served, folder, output_spec))
+    runtime = with_retries(lambda: open_runtime(kind, folder, output_spec))
     return check_parity(
-        folder, kind, content.score_rows, content.expected, answer, runtime
+        folder, kind, content.score_rows, content.expected, output_spec, runtime
     ), runtime

@@ -54,12 +54,12 @@ def stored_categories(
     category names cannot be recovered.
     """
     categories: dict[int, list[Any]] = {}
-    for index, stored in enumerate(trees_of(learner).get("cats", {}).get("enc", ())):
-        values = np.asarray(stored["values"], np.int64)
-        if len(stored.get("offsets", ())) > 1:
-            content, offsets = values.astype(np.uint8).tobytes(), [*map(int, stored["offsets"])]
-            texts = _decode_category_names(content, offsets, partial(get_values, index))
-            if texts is None:
+    for index, encoding in enumerate(trees_of(learner).get("cats", {}).get("enc", ())):
+        values = np.asarray(encoding["values"], np.int64)
+        if len(encoding.get("offsets", ())) > 1:
+            content, offsets = values.astype(np.uint8).tobytes(), [*map(int, encoding["offsets"])]
+            category_names = _decode_category_names(content, offsets, partial(get_values, index))
+            if category_names is None:
                 name = (learner.get("feature_names") or {index: index})[index]
                 raise DamagedData(
                     f"XGBoost truncated the category names of column {name} because they are not "
@@ -67,7 +67,7 @@ def stored_categories(
                     "Encode the column with OrdinalEncoder in a scikit-learn pipeline, and import "
                     "the pipeline.",
                 )
-            categories[index] = texts
+            categories[index] = category_names
         elif values.size:
             categories[index] = values.tolist()
     return categories
@@ -79,7 +79,7 @@ def category_dtype(learner: Learner, index: int) -> str | None:
 
 
 def _decode_category_names(
-    content: bytes, offsets: Sequence[int], family: Callable[[], Sequence[object]]
+    content: bytes, offsets: Sequence[int], get_values: Callable[[], Sequence[object]]
 ) -> list[str] | None:
     """Decodes stored category names, or returns None if they cannot be recovered.
 
@@ -87,25 +87,34 @@ def _decode_category_names(
     non-ASCII names. They are restored from the family's values if the match is unambiguous.
     """
     bounds = list(pairwise(offsets))
-    by_bytes = [content[start:end].decode(errors="replace") for start, end in bounds]
+    names_by_bytes = [content[start:end].decode(errors="replace") for start, end in bounds]
     if content.isascii():
-        return by_bytes
-    values = {text for text in family() if isinstance(text, str)}
-    joined = content.decode(errors="ignore")
-    by_characters = [joined[start:end] for start, end in bounds if end <= len(joined)]
-    is_valid = "".join(by_bytes).encode() == content
-    if is_valid and len(values.intersection(by_bytes)) > len(values.intersection(by_characters)):
-        return by_bytes
-    others = sorted(values.difference(by_characters))
-    rest = [
-        [text for text in others if len(text) == end - start and text.startswith(joined[start:])]
-        for start, end in bounds[len(by_characters) :]
+        return names_by_bytes
+    values = {text for text in get_values() if isinstance(text, str)}
+    decoded_text = content.decode(errors="ignore")
+    names_by_characters = [
+        decoded_text[start:end] for start, end in bounds if end <= len(decoded_text)
     ]
-    unique = [texts[0] for texts in rest if len(texts) == 1]
-    for names in (by_characters + unique, sorted(values)):  # pandas sorts categories by default
-        is_same = [0, *accumulate(map(len, names))] == list(offsets)
+    is_valid = "".join(names_by_bytes).encode() == content
+    if is_valid and len(values.intersection(names_by_bytes)) > len(
+        values.intersection(names_by_characters)
+    ):
+        return names_by_bytes
+    unmatched_values = sorted(values.difference(names_by_characters))
+    candidate_lists = [
+        [
+            text
+            for text in unmatched_values
+            if len(text) == end - start and text.startswith(decoded_text[start:])
+        ]
+        for start, end in bounds[len(names_by_characters) :]
+    ]
+    unique_matches = [candidates[0] for candidates in candidate_lists if len(candidates) == 1]
+    # pandas sorts categories by default.
+    for names in (names_by_characters + unique_matches, sorted(values)):
+        offsets_match = [0, *accumulate(map(len, names))] == list(offsets)
         if (
-            is_same
+            offsets_match
             and len(set(names)) == len(names)
             and "".join(names).encode().startswith(content)
         ):
@@ -116,12 +125,12 @@ def _decode_category_names(
 def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
     """Reorders a model's classes in place. Selecting class 0 inverts a binary model."""
     params, model = learner["learner_model_param"], trees_of(learner)
-    base = np.atleast_1d(orjson.loads(params["base_score"]))
+    base_scores = np.atleast_1d(orjson.loads(params["base_score"]))
     if len(indexes) > 1:
-        model["tree_info"] = [indexes.index(part) for part in model["tree_info"]]
-        base = base[list(indexes)] if len(base) > 1 else base
+        model["tree_info"] = [indexes.index(class_index) for class_index in model["tree_info"]]
+        base_scores = base_scores[list(indexes)] if len(base_scores) > 1 else base_scores
     elif learner["objective"]["name"] in ("binary:logistic", "reg:logistic"):
-        base = 1 - base
+        base_scores = 1 - base_scores
         for tree in model["trees"]:
             nodes = zip(tree["split_conditions"], tree["left_children"], strict=True)
             tree["split_conditions"] = [-value if left == LEAF else value for value, left in nodes]
@@ -131,4 +140,4 @@ def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
             f"the model's objective {learner['objective']['name']} has no class 0",
             "Remove --positive-class.",
         )
-    params["base_score"] = orjson.dumps(base.tolist()).decode()
+    params["base_score"] = orjson.dumps(base_scores.tolist()).decode()

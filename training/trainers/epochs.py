@@ -94,8 +94,8 @@ class TrainingLoop:
             group = torch.from_numpy(np.unique(train.rows.group, return_inverse=True)[1])
         state.restore(start)
         # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
-        precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
-        inputs = network.ahead(train.inputs) if precompute else train.inputs
+        should_precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
+        inputs = network.ahead(train.inputs) if should_precompute else train.inputs
         tensors = _TrainingTensors(inputs, label, group)
         while not state.is_over(job):
             # Seed each epoch separately so that resumed runs are reproducible.
@@ -131,22 +131,22 @@ class TrainingLoop:
         """Returns the mean loss over ``shard``. ``batch`` and ``shard`` are row indices."""
         group = None if tensors.group is None else tensors.group[shard].to(self.device)
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
-            raw = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
+            outputs = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
         return _loss_function(self.job.answer)(
-            raw.float(), tensors.label[shard].to(self.device), group
+            outputs.float(), tensors.label[shard].to(self.device), group
         )
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns the targets. Standardizes numeric labels and sets ``network.target``."""
-        unscaled = torch.from_numpy(label.astype(np.float32))
+        raw_labels = torch.from_numpy(label.astype(np.float32))
         if network.is_probability or self.job.answer.kind == "ranking":
-            return unscaled
+            return raw_labels
         std = label.std(axis=0)
         scale = np.stack([label.mean(axis=0), np.where(std > 0, std, 1.0)])
         network.target.view(2, -1).copy_(torch.from_numpy(scale.reshape(2, -1)))
         target = network.target.cpu()
         target = target if label.ndim > 1 else target.view(2, -1)[:, 0]
-        return (unscaled - target[0]) / target[1]
+        return (raw_labels - target[0]) / target[1]
 
     def _validate(self, network: Network, examples: Examples, epoch: int) -> float:
         """Computes the validation metric on rank 0 and broadcasts it to all workers."""
@@ -167,13 +167,13 @@ class TrainingLoop:
 
     def _iter_chunks(self, examples: Examples) -> Iterator[torch.Tensor]:
         """Yields input tensors moved to the training device, in chunks for on-disk data."""
-        for part in examples.inputs.split(chunk_rows(examples.rows.matrix)):
-            yield part.to(self.device)
+        for chunk in examples.inputs.split(chunk_rows(examples.rows.matrix)):
+            yield chunk.to(self.device)
 
     def _metric(self, network: Network, examples: Examples) -> float:
         """Computes the validation metric. Returns infinity on divergence and NaN if undefined."""
         score = np.concatenate(
-            [predict_scores(network, part) for part in self._iter_chunks(examples)]
+            [predict_scores(network, chunk) for chunk in self._iter_chunks(examples)]
         )
         if not np.isfinite(score).all():
             return np.inf
@@ -194,8 +194,8 @@ class TwoTowerLoop(TrainingLoop):
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns each row's item index and that item's log frequency."""
-        _, item, count = np.unique(label, return_inverse=True, return_counts=True)
-        return torch.from_numpy(np.column_stack([item, np.log(count[item] / len(label))]))
+        _, item_ids, counts = np.unique(label, return_inverse=True, return_counts=True)
+        return torch.from_numpy(np.column_stack([item_ids, np.log(counts[item_ids] / len(label))]))
 
     def _loss(
         self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
@@ -211,7 +211,7 @@ class TwoTowerLoop(TrainingLoop):
 
     def _metric(self, network: Network, examples: Examples) -> float:
         with torch.inference_mode():
-            vectors = [network.vectors(part) for part in self._iter_chunks(examples)]
+            vectors = [network.vectors(chunk) for chunk in self._iter_chunks(examples)]
         query, item = (
             np.asarray(torch.cat(side).cpu().numpy(), dtype=np.float64)
             for side in zip(*vectors, strict=True)
@@ -254,9 +254,9 @@ class _TrainingState:
             _CURRENT_PREFIX + name: tensor
             for name, tensor in _trainable_state(self.network).items()
         }
-        for index, parts in self.optimizer.state_dict()["state"].items():
+        for index, param_state in self.optimizer.state_dict()["state"].items():
             tensors |= {
-                f"{_OPTIMIZER_PREFIX}{index}.{name}": tensor for name, tensor in parts.items()
+                f"{_OPTIMIZER_PREFIX}{index}.{name}": tensor for name, tensor in param_state.items()
             }
         return Checkpoint(save(tensors), len(self.curve), {self.metric: tuple(self.curve)})
 
@@ -269,8 +269,8 @@ class _TrainingState:
         self.network.load_state_dict(checkpoint_tensors(start, _CURRENT_PREFIX), strict=False)
         state: dict[int, Tensors] = {}
         for name, tensor in checkpoint_tensors(start, _OPTIMIZER_PREFIX).items():
-            index, _, part = name.partition(".")
-            state.setdefault(int(index), {})[part] = tensor
+            index, _, state_key = name.partition(".")
+            state.setdefault(int(index), {})[state_key] = tensor
         self.optimizer.load_state_dict({**self.optimizer.state_dict(), "state": state})
 
 
@@ -288,14 +288,16 @@ def predict_scores(network: Network, inputs: torch.Tensor) -> Floats:
 
 def _trainable_state(network: Network) -> Tensors:
     """Returns the network's state dict without frozen parameters."""
-    frozen = {name for name, param in network.named_parameters() if not param.requires_grad}
-    return {name: t for name, t in network.state_dict().items() if name not in frozen}
+    frozen_names = {name for name, param in network.named_parameters() if not param.requires_grad}
+    return {name: t for name, t in network.state_dict().items() if name not in frozen_names}
 
 
-def _shuffled_batches(rows: int, group: torch.Tensor | None, size: int) -> Sequence[torch.Tensor]:
+def _shuffled_batches(
+    row_count: int, group: torch.Tensor | None, size: int
+) -> Sequence[torch.Tensor]:
     """Returns shuffled batches of row indices, without splitting ranking groups."""
     if group is None:
-        return list(torch.randperm(rows).split(size))
+        return list(torch.randperm(row_count).split(size))
     group_rank = torch.randperm(int(group.max()) + 1)[group]
     order = torch.argsort(group_rank, stable=True)
     group_start = torch.searchsorted(group_rank[order], group_rank[order])
@@ -312,8 +314,8 @@ def _rank_and_size() -> tuple[int, int]:
 
 def _worker_shard(batch: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
     """Returns this worker's shard of a batch, without splitting ranking groups."""
-    rank, workers = _rank_and_size()
-    return batch[rank::workers] if group is None else batch[group[batch] % workers == rank]
+    rank, world_size = _rank_and_size()
+    return batch[rank::world_size] if group is None else batch[group[batch] % world_size == rank]
 
 
 def _shard_weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None) -> float:
@@ -335,24 +337,24 @@ def _sum_gradients(network: Network) -> None:
             distributed.all_reduce(parameter.grad)
 
 
-def _loss_function(answer: Answer) -> Loss:
+def _loss_function(output_spec: Answer) -> Loss:
     """Returns the loss function for an output kind. Numeric labels must be standardized."""
-    if answer.kind == "probability":
-        return lambda raw, label, _: functional.binary_cross_entropy_with_logits(raw, label)
-    if answer.kind == "classes":
-        return lambda raw, label, _: functional.cross_entropy(raw, label.long())
-    if answer.kind == "ranking":
+    if output_spec.kind == "probability":
+        return lambda logits, label, _: functional.binary_cross_entropy_with_logits(logits, label)
+    if output_spec.kind == "classes":
+        return lambda logits, label, _: functional.cross_entropy(logits, label.long())
+    if output_spec.kind == "ranking":
         return _listnet_loss
-    if answer.kind == "quantiles":
-        return _pinball_loss(answer)
-    return lambda raw, label, _: functional.mse_loss(raw, label)
+    if output_spec.kind == "quantiles":
+        return _pinball_loss(output_spec)
+    return lambda logits, label, _: functional.mse_loss(logits, label)
 
 
-def _pinball_loss(answer: Answer) -> Loss:
-    quantiles = torch.from_numpy(levels(answer)).float()
+def _pinball_loss(output_spec: Answer) -> Loss:
+    quantiles = torch.from_numpy(levels(output_spec)).float()
 
-    def loss(raw: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
-        residual = label.unsqueeze(1) - raw.reshape(len(label), -1)
+    def loss(outputs: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
+        residual = label.unsqueeze(1) - outputs.reshape(len(label), -1)
         level = quantiles.to(residual.device)
         return torch.maximum(level * residual, (level - 1) * residual).mean()
 
@@ -360,18 +362,18 @@ def _pinball_loss(answer: Answer) -> Loss:
 
 
 def _listnet_loss(
-    raw: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None
+    logits: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None
 ) -> torch.Tensor:
     """Computes the ListNet loss: cross entropy between each group's gains and softmax scores.
 
     Gains are 2^label - 1, as in NDCG. A group with no gain adds no loss.
     """
     _, index = torch.unique(group, return_inverse=True)
-    zeros = raw.new_zeros(int(index.max()) + 1)
-    group_max = zeros.scatter_reduce(0, index, raw.detach(), "amax", include_self=False)
-    centered = raw - group_max[index]
-    total = zeros.scatter_add(0, index, centered.exp())
+    zeros = logits.new_zeros(int(index.max()) + 1)
+    group_max = zeros.scatter_reduce(0, index, logits.detach(), "amax", include_self=False)
+    shifted_logits = logits - group_max[index]
+    exp_sums = zeros.scatter_add(0, index, shifted_logits.exp())
     gain = torch.exp2(label) - 1
-    gains = zeros.scatter_add(0, index, gain)
-    target = gain / gains.clamp(min=1e-9)[index]
-    return -(target * (centered - total[index].log())).sum() / len(zeros)
+    group_gains = zeros.scatter_add(0, index, gain)
+    target = gain / group_gains.clamp(min=1e-9)[index]
+    return -(target * (shifted_logits - exp_sums[index].log())).sum() / len(zeros)

@@ -116,9 +116,9 @@ def import_native_model(
         content = file.read_bytes()
         outputs = served_outputs(content, answer, options.outputs)
         classes = served_classes(content, outputs, answer, options.outputs)
-    match = match_classes(classes, answer, options.classes)
+    class_match = match_classes(classes, answer, options.classes)
     if kind == "torch":
-        match = _reject_reordering(match, answer)
+        class_match = _reject_reordering(class_match, answer)
     prepare = compile_table(dataset.plan, columns)
     strategy = options.fill or (MEDIAN if kind == "onnx" else "")
     spec = ImportSpec(
@@ -127,7 +127,7 @@ def import_native_model(
         fill=_fill_values(strategy, prepare(dataset.train.table), info) if strategy else None,
         fills_as_needed=strategy != options.fill,
         categories=category_sizes(columns),
-        classes=match.indexes if match else (),
+        classes=class_match.indexes if class_match else (),
         has_classes=bool(classes),
         missing_texts=info.missing_texts,
         rounds=options.logged.rounds,
@@ -137,16 +137,16 @@ def import_native_model(
     matrix, labels = prepare(dataset.validate.table), dataset.validate.label
     scores = _predict(model, answer, matrix)
     _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
-    if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
+    if len(outputs) == 1 and class_match and not (classes or class_match.is_chosen or answer.names):
         hint = "Pass --positive-class 0 to invert this output (1 - p), or 1 to serve it unchanged."
         check_positive_output(outputs[0], options.outputs, scores, labels, hint)
-    remarks = [order_remark, *info.remarks, confirm_match(match, answer, scores, labels)]
+    remarks = [order_remark, *info.remarks, confirm_match(class_match, answer, scores, labels)]
     if kind in ("lightgbm", "xgboost"):
         remarks += [
             unknown_categories_warning(c, c.categories, rows) for c in columns if c.categories
         ]
-    if len(outputs) > 1 and match:
-        outputs = [outputs[index] for index in match.indexes]
+    if len(outputs) > 1 and class_match:
+        outputs = [outputs[index] for index in class_match.indexes]
     if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark(outputs, answer))
     if not info.levels:
@@ -159,23 +159,25 @@ def import_native_model(
     if kind == "onnx":
         from tondo.training.package.onnx_models import fill_of
 
-        fill = fill_of(model.content) or [np.nan] * spec.columns
-        imputed_names = np.array(input_names(columns))[~np.isnan(fill)].tolist()
+        fill_values = fill_of(model.content) or [np.nan] * spec.columns
+        imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
         remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else "")
-        remarks.append(_check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill,))))
+        remarks.append(
+            _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,)))
+        )
     remark = "; ".join(filter(None, remarks))
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
 
 
 def _order_remark(file: Path, dataset: Dataset) -> str:
     """Returns a warning if the model's inputs are matched by position, otherwise ""."""
-    names, tensor, columns = read_input_names(file), "", dataset.columns
+    names, tensor_name, columns = read_input_names(file), "", dataset.columns
     if not names and KINDS[file.suffix.lower()] == "onnx":
         from tondo.training.package.onnx_inputs import single_input_name
 
-        tensor = single_input_name(file.read_bytes())
-        names = tensor_columns(tensor, len(input_names(columns)), columns)
-    return "" if has_names(names, columns) else position_warning(dataset.plan, columns, tensor)
+        tensor_name = single_input_name(file.read_bytes())
+        names = tensor_columns(tensor_name, len(input_names(columns)), columns)
+    return "" if has_names(names, columns) else position_warning(dataset.plan, columns, tensor_name)
 
 
 def median_remark(model: str, imputed_columns: Collection[str]) -> str:
@@ -230,10 +232,10 @@ def _convert_columns(
 ) -> tuple[MatrixColumn, ...]:
     """Casts the inputs listed in ``categories`` to categories and all others to numbers."""
     inputs = _column_per_input(columns)
-    by_name = {inputs[index].name: values for index, values in categories.items()}
+    categories_by_name = {inputs[index].name: values for index, values in categories.items()}
     return tuple(
-        as_categories(column, by_name[column.name], rows)
-        if column.name in by_name
+        as_categories(column, categories_by_name[column.name], rows)
+        if column.name in categories_by_name
         else as_numbers(column, rows)
         for column in columns
     )
@@ -269,9 +271,11 @@ def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileI
         learner, lambda index: rows.distinct(inputs[index])
     )
     attributes = learner.get("attributes", {})
-    best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
+    best_iteration = None if "scikit_learn" in attributes else attributes.get("best_iteration")
     return _ModelFileInfo(
-        _convert_columns(dataset.columns, categories, rows), best_round=best, levels=levels
+        _convert_columns(dataset.columns, categories, rows),
+        best_round=best_iteration,
+        levels=levels,
     )
 
 
@@ -303,8 +307,8 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
 def _crosses_threshold(values: Floats, thresholds: Floats) -> Any:
     """Returns a mask of the values that float32 rounding moves across a threshold."""
     with np.errstate(over="ignore"):
-        rounded = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
-    return rounded != np.searchsorted(thresholds, values)
+        float32_bins = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
+    return float32_bins != np.searchsorted(thresholds, values)
 
 
 def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
@@ -337,7 +341,7 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
     inputs = input_columns(content, len(family_columns))
     _check_input_count(len(inputs), dataset.columns)
     integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_whole]
-    columns, missing, remarks = {}, {}, []
+    columns, missing_strings, remarks = {}, {}, []
     for spec, column in zip(inputs, family_columns, strict=True):
         if spec.is_float32:
             columns[column.name] = as_numbers(column, rows)
@@ -348,21 +352,27 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
                     column, spec.dtype, rows, via="float32", allows_rounding=bool(spec.read_as)
                 )
             continue
-        present = set(rows.distinct(column))
-        names = [name for name in _MISSING_STRINGS if name in spec.texts and name not in present]
-        converted = as_categories(column, spec.texts, rows)
+        distinct_values = set(rows.distinct(column))
+        names = [
+            name for name in _MISSING_STRINGS if name in spec.texts and name not in distinct_values
+        ]
+        converted_column = as_categories(column, spec.texts, rows)
         columns[column.name] = replace(
-            converted, categories=(*(converted.categories or ()), spec.categories[-1])
+            converted_column, categories=(*(converted_column.categories or ()), spec.categories[-1])
         )
         if len(spec.texts) > 1:  # a comparison with one string is a flag, which may well be rare
-            remarks.append(unknown_categories_warning(converted, converted.categories or (), rows))
+            remarks.append(
+                unknown_categories_warning(
+                    converted_column, converted_column.categories or (), rows
+                )
+            )
         if names:
-            missing[spec.name] = names[0]
+            missing_strings[spec.name] = names[0]
             remarks.append(f"missing {spec.name} values are treated as category {names[0]!r}")
         elif "" in spec.texts and fills_empty_texts(content):
             remarks.append(f"missing {spec.name} values are treated as empty strings")
         elif "" in spec.texts:
-            missing[spec.name] = UNSEEN
+            missing_strings[spec.name] = UNSEEN
     for dtype, digits in (("float16", "three"), ("float64", "seven")):
         if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
             remarks.append(
@@ -372,7 +382,7 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
         remarks.append(
             f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}"
         )
-    return _ModelFileInfo(tuple(columns.values()), remarks, missing, integer_inputs)
+    return _ModelFileInfo(tuple(columns.values()), remarks, missing_strings, integer_inputs)
 
 
 def _check_onnx_precision(
@@ -384,20 +394,26 @@ def _check_onnx_precision(
 
     content = file.read_bytes()
     inputs = input_columns(content, spec.columns)
-    exact = _exact_matrix(columns, family_rows(dataset))
-    exact = np.where(np.isnan(exact), np.array(spec.fill, np.float32), exact)
+    exact_matrix = _exact_matrix(columns, family_rows(dataset))
+    exact_matrix = np.where(np.isnan(exact_matrix), np.array(spec.fill, np.float32), exact_matrix)
     with np.errstate(over="ignore"):
-        rounded = exact.astype(np.float32).astype(np.float64)
-    is_changed = ((rounded != exact) & ~np.isnan(exact)).any(axis=0)
-    names = [each.name for each, changed in zip(inputs, is_changed, strict=True) if changed]
-    names = [each.name for each in inputs if each.name in names and not each.is_float32]
+        rounded_matrix = exact_matrix.astype(np.float32).astype(np.float64)
+    is_changed = ((rounded_matrix != exact_matrix) & ~np.isnan(exact_matrix)).any(axis=0)
+    names = [column.name for column, changed in zip(inputs, is_changed, strict=True) if changed]
+    names = [column.name for column in inputs if column.name in names and not column.is_float32]
     if not names:
         return ""
-    joined = with_one_input(content, spec.columns, spec.missing_texts, is_exact=True)
-    model = ExternalModel("onnx", with_scores_last(joined, dataset.answer, spec.outputs))
-    baseline, served = (_predict(model, dataset.answer, matrix) for matrix in (exact, rounded))
-    differs = np.abs(baseline - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(baseline))
-    return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
+    single_input_model = with_one_input(content, spec.columns, spec.missing_texts, is_exact=True)
+    model = ExternalModel(
+        "onnx", with_scores_last(single_input_model, dataset.answer, spec.outputs)
+    )
+    exact_scores, served_scores = (
+        _predict(model, dataset.answer, matrix) for matrix in (exact_matrix, rounded_matrix)
+    )
+    is_different = np.abs(exact_scores - served_scores) > FLOAT32_TOLERANCE * np.maximum(
+        1.0, np.abs(exact_scores)
+    )
+    return _rounding_remark(is_different.reshape(len(exact_matrix), -1).any(axis=1), names)
 
 
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
@@ -431,19 +447,19 @@ def _check_fill(value: float, column: MatrixColumn) -> None:
         ) from None
 
 
-def _fill_values(fill: str, rows: Matrix, info: _ModelFileInfo) -> tuple[float, ...]:
+def _fill_values(strategy: str, rows: Matrix, info: _ModelFileInfo) -> tuple[float, ...]:
     """Returns each input's fill value. The median of an all-missing column is 0."""
-    if fill == MEDIAN:
-        observed = (column[~np.isnan(column)] for column in rows.T)
-        values = [float(np.median(each)) if each.size else 0.0 for each in observed]
+    if strategy == MEDIAN:
+        valid_values = (column[~np.isnan(column)] for column in rows.T)
+        values = [float(np.median(array)) if array.size else 0.0 for array in valid_values]
     else:
         try:
-            values = np.asarray_chkfinite([float(fill)] * rows.shape[1]).tolist()
+            values = np.asarray_chkfinite([float(strategy)] * rows.shape[1]).tolist()
         except ValueError:
-            message = f"--fill={fill} must be a number or median"
+            message = f"--fill={strategy} must be a number or median"
             raise BadInput(message, "Pass --fill median or --fill 0.") from None
         for column in info.columns:
-            _check_fill(float(fill), column)
+            _check_fill(float(strategy), column)
     for index in info.whole_numbers:
         values[index] = float(np.trunc(values[index]))
     # A missing string has the code after the last category.

@@ -23,9 +23,13 @@ from tondo.training.trainers.port import FittedModel
 def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> FittedModel:
     """Imports a model file. Raises BadInput or DamagedData if it does not match the family."""
     if file.suffix == ARCHIVE:
-        fitted = import_pickle(file, dataset, options)
+        fitted_model = import_pickle(file, dataset, options)
         return select_output_columns(
-            fitted, dataset, options.outputs, options.classes, lacks_signature=lacks_signature(file)
+            fitted_model,
+            dataset,
+            options.outputs,
+            options.classes,
+            lacks_signature=lacks_signature(file),
         )
     load, answer = import_pickle if is_pickle(file) else import_native_model, dataset.answer
     names = () if are_numbered(options.logged.outputs) else options.logged.outputs
@@ -38,14 +42,16 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
         raise BadInput(message, f"Remove --model-output.{hint}")
     if not (indexes := signature_order(names, answer, options.outputs)):
         return load(file, dataset, replace(options, logged=replace(options.logged, outputs=())))
-    classes = replace(options.classes, signed=indexes if len(names) > 1 else ())
-    fitted = load(file, dataset, replace(options, classes=classes, outputs=OutputOptions()))
+    class_options = replace(options.classes, signed=indexes if len(names) > 1 else ())
+    fitted_model = load(
+        file, dataset, replace(options, classes=class_options, outputs=OutputOptions())
+    )
     if has_classes:  # the model's own classes take precedence
-        return fitted
+        return fitted_model
     if answer.kind == "values":
-        fitted = reorder_targets(fitted, indexes)
+        fitted_model = reorder_targets(fitted_model, indexes)
     remark = outputs_remark([names[index] for index in indexes], answer)
-    return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+    return replace(fitted_model, remark="; ".join(filter(None, (fitted_model.remark, remark))))
 
 
 def _has_several_outputs(file: Path) -> bool:

@@ -77,11 +77,11 @@ class LightGBMTrainer(ResumableTrainer):
         train_rows = collect_rows(
             job, mask_categories(read(job.train, shard, shards), job.categories)
         )
-        train = _build_dataset(job, train_rows, parameters)
-        validate = _build_dataset(
-            job, collect_rows(job, read(job.validate, 0, 1)), parameters, train
+        train_set = _build_dataset(job, train_rows, parameters)
+        validation_set = _build_dataset(
+            job, collect_rows(job, read(job.validate, 0, 1)), parameters, train_set
         )
-        return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
+        return LoadedRows(train_set, validation_set, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -91,22 +91,24 @@ class LightGBMTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
-        current = Checkpoint() if _must_restart(job) else start
+        checkpoint = Checkpoint() if _must_restart(job) else start
         with _translate_lightgbm_errors(job.name):
-            while not should_stop(current, job):
-                current = _train_block(rows, job, _RoundCallback(job, current, save, is_urgent))
-        return current
+            while not should_stop(checkpoint, job):
+                checkpoint = _train_block(
+                    rows, job, _RoundCallback(job, checkpoint, save, is_urgent)
+                )
+        return checkpoint
 
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         curve = last.curve[job.metric]
-        truncate = job.early_stopping and not _must_restart(job)
-        best = best_round(curve, job.metric) if truncate else len(curve) - 1
+        should_truncate = job.early_stopping and not _must_restart(job)
+        best_index = best_round(curve, job.metric) if should_truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
         return FittedModel(
-            model=_strip_parameters(booster.model_to_string(num_iteration=best + 1)),
-            best_round=best,
+            model=_strip_parameters(booster.model_to_string(num_iteration=best_index + 1)),
+            best_round=best_index,
             curve=last.curve,
             seconds=seconds,
             framework="lightgbm",
@@ -121,11 +123,14 @@ def _train_block(rows: LoadedRows, job: TrainingJob, callback: _RoundCallback) -
     Without sampling, the block covers all remaining rounds.
     """
     start = callback.last
-    remaining, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
+    rounds_left, block_size = (
+        job.rounds - start.rounds,
+        job.report_every - start.rounds % job.report_every,
+    )
     lightgbm.train(
         _build_parameters(job, start.rounds),
         rows.train,
-        num_boost_round=min(remaining, block) if _uses_sampling(job) else remaining,
+        num_boost_round=min(rounds_left, block_size) if _uses_sampling(job) else rounds_left,
         valid_sets=[rows.validate],
         valid_names=["validate"],
         feval=_metric_function(job),
@@ -198,7 +203,7 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
             f"{job.name}: LightGBM does not support {answer.kind} with multiple outputs",
             "Use framework='xgboost', or train one model per output.",
         )
-    fixed: dict[str, Any] = {
+    base_parameters: dict[str, Any] = {
         "num_threads": job.threads,
         "seed": job.seed + first_round if _uses_sampling(job) else job.seed,
         "deterministic": True,
@@ -207,13 +212,13 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
         "verbosity": 0,
     }
     if answer.kind == "classes":
-        fixed["num_class"] = len(answer.names)
+        base_parameters["num_class"] = len(answer.names)
     if answer.kind == "quantiles":
-        fixed["alpha"] = float(answer.names[0])
+        base_parameters["alpha"] = float(answer.names[0])
     overrides = dict(job.parameters)
     if overrides.get("objective") == KINDS[answer.kind].objective:  # the default, by XGBoost's name
         del overrides["objective"]
-    return {"objective": _OBJECTIVES[answer.kind], **overrides, **fixed}
+    return {"objective": _OBJECTIVES[answer.kind], **overrides, **base_parameters}
 
 
 def _build_dataset(
@@ -236,12 +241,12 @@ def _metric_function(
     job: TrainingJob,
 ) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
     """Returns a LightGBM metric function that matches the evaluation step's metric."""
-    formula = MEASURES[job.answer.kind][job.metric]
+    compute_metric = MEASURES[job.answer.kind][job.metric]
 
     def measure(scores: Any, rows: lightgbm.Dataset) -> tuple[str, float, bool]:
         sizes = rows.get_group()
         group = None if sizes is None else np.repeat(np.arange(len(sizes)), sizes)
-        value = formula(
+        value = compute_metric(
             Outcomes(np.asarray(rows.get_label(), np.float64), scores, group), job.answer
         )
         if value is None or not np.isfinite(value):

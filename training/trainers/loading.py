@@ -31,14 +31,14 @@ _CGROUP_LIMIT = Path("/sys/fs/cgroup/memory.max")
 def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRows:
     """Concatenates parts, spilling to disk if they exceed the job's memory budget."""
     max_bytes, size = (job.memory or _memory_limit()) // _MEMORY_DIVISOR, 0
-    buffered: list[TrainingRows] = []
-    remaining = iter(parts)
-    for part in remaining:
-        buffered.append(part)
+    buffered_parts: list[TrainingRows] = []
+    remaining_parts = iter(parts)
+    for part in remaining_parts:
+        buffered_parts.append(part)
         size += part.matrix.nbytes
         if size > max_bytes:
-            return _spill_to_disk(chain(buffered, remaining))
-    return concat_rows(buffered)
+            return _spill_to_disk(chain(buffered_parts, remaining_parts))
+    return concat_rows(buffered_parts)
 
 
 def is_on_disk(matrix: Matrix) -> bool:
@@ -61,20 +61,20 @@ def sort_by_group(rows: TrainingRows) -> TrainingRows:
 
 
 def mask_categories(
-    parts: Iterable[TrainingRows], categories: Sequence[int]
+    parts: Iterable[TrainingRows], category_sizes: Sequence[int]
 ) -> Iterator[TrainingRows]:
     """Yields the parts with a reproducible random sample of category values set to missing.
 
     Trees send missing values to one side of each split. Without missing values in training, that
     side is arbitrary, so rare, new and missing strings would score like an unrelated, often
-    extreme, category. Networks also mask categories, but resample every epoch. ``categories`` holds
-    each column's category count (0 if numeric).
+    extreme, category. Networks also mask categories, but resample every epoch. ``category_sizes``
+    holds each column's category count (0 if numeric).
     """
-    columns, random = np.flatnonzero(categories), np.random.default_rng(0)
+    columns, rng = np.flatnonzero(category_sizes), np.random.default_rng(0)
     for rows in parts:
         if columns.size:
             matrix = rows.matrix.copy()
-            is_masked = random.random((len(matrix), columns.size)) < CATEGORY_DROPOUT
+            is_masked = rng.random((len(matrix), columns.size)) < CATEGORY_DROPOUT
             matrix[:, columns] = np.where(is_masked, np.nan, matrix[:, columns])
             rows = replace(rows, matrix=matrix)
         yield rows
@@ -100,6 +100,6 @@ def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
 
 def _memory_limit() -> int:
     """Returns the machine's memory in bytes, capped by the container's cgroup limit."""
-    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     limit = _CGROUP_LIMIT.read_text().strip() if _CGROUP_LIMIT.exists() else ""
-    return min(total, int(limit)) if limit.isdecimal() else total
+    return min(total_bytes, int(limit)) if limit.isdecimal() else total_bytes

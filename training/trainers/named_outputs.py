@@ -52,7 +52,7 @@ def rebuild_mode() -> Iterator[None]:
 
 
 def select_output_columns(
-    fitted: FittedModel,
+    model: FittedModel,
     dataset: Dataset,
     options: OutputOptions,
     import_options: ClassOptions | None = None,
@@ -66,67 +66,74 @@ def select_output_columns(
     MLflow signature.
     """
     answer = dataset.answer
-    if fitted.framework != "python" or answer.kind == EMBEDDING:
-        return fitted
-    names, scores, labels = _predict_sample(fitted, dataset, lacks_signature)
+    if model.framework != "python" or answer.kind == EMBEDDING:
+        return model
+    names, scores, labels = _predict_sample(model, dataset, lacks_signature)
     if not names:
-        return fitted
+        return model
     try:
         indexes = _output_indexes(names, answer, options, import_options)
-        is_chosen = options.chosen or (import_options and import_options.positive)
+        is_explicit = options.chosen or (import_options and import_options.positive)
         if answer.kind == "probability" and len(names) == 1 and scores is not None:
             hint = "Return the probability of the positive class."
-            if not is_chosen:
+            if not is_explicit:
                 check_positive_output(names[0], options, scores, labels, hint)
     except BadInput:
         if _IS_REBUILD.get():
-            return fitted
+            return model
         raise
     if import_options is not None:
         is_named = indexes and (options.chosen or not are_numbered(names))
-        served = [names[index] for index in indexes] if is_named else []
-        remarks = [fitted.remark, outputs_remark(served, answer), levels_warning(served, answer)]
+        served_names = [names[index] for index in indexes] if is_named else []
+        remarks = [
+            model.remark,
+            outputs_remark(served_names, answer),
+            levels_warning(served_names, answer),
+        ]
         if answer.kind == "classes" and not indexes:
             remarks.append(unnamed_outputs_warning(names, answer))
-        fitted = replace(fitted, remark="; ".join(filter(None, remarks)))
+        model = replace(model, remark="; ".join(filter(None, remarks)))
     elif scores is not None:
         # The choice changes the digest, so it is only recorded if it changes predictions.
-        default = default_columns(names, answer.kind, answer.names) or ()
-        order = sorted if answer.kind == "quantiles" else list  # quantiles are sorted anyway
-        indexes = () if order(default) == order(indexes) else indexes
+        default_indexes = default_columns(names, answer.kind, answer.names) or ()
+        # Quantiles are sorted anyway.
+        normalize_order = sorted if answer.kind == "quantiles" else list
+        indexes = () if normalize_order(default_indexes) == normalize_order(indexes) else indexes
     if not indexes or len(names) == 1:
-        return fitted
-    return replace(fitted, model=with_metadata(fitted.model, outputs=[names[i] for i in indexes]))
+        return model
+    return replace(model, model=with_metadata(model.model, outputs=[names[i] for i in indexes]))
 
 
 def _predict_sample(
-    fitted: FittedModel, dataset: Dataset, lacks_signature: bool
+    model: FittedModel, dataset: Dataset, lacks_signature: bool
 ) -> tuple[Sequence[str], Floats | None, Floats]:
     """Predicts sample rows and returns the output names, scores (None if unusable) and labels."""
     from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
-    validate, scores = dataset.validate, None
-    rows = list(range(0, len(validate.label), max(1, len(validate.label) // _SAMPLE_ROWS)))
-    prepare = compile_value_table(dataset.plan, fitted.columns or dataset.inputs)
+    validation_split, scores = dataset.validate, None
+    rows = list(
+        range(0, len(validation_split.label), max(1, len(validation_split.label) // _SAMPLE_ROWS))
+    )
+    prepare = compile_value_table(dataset.plan, model.columns or dataset.inputs)
     # Treat quantiles as plain values, so that the runtime is not wrapped to sort them.
     answer = dataset.answer
     answer = replace(answer, kind="values") if answer.kind == "quantiles" else answer
     with TemporaryDirectory() as folder:
         file = Path(folder, FILES["python"])
-        file.write_bytes(fitted.model)
+        file.write_bytes(model.model)
         if read_metadata(file)["class"] == "estimator:Estimator":  # it returns arrays
-            return (), None, validate.label[rows]
+            return (), None, validation_split.label[rows]
         with closing(with_retries(lambda: open_runtime("python", file.parent, answer))) as runtime:
             assert isinstance(runtime, OwnCodeRuntime)
             try:
-                scores = runtime.predict(prepare(validate.table.take(rows)))
+                scores = runtime.predict(prepare(validation_split.table.take(rows)))
             except CodeFailed as error:  # if other columns do not help, packaging reports it
-                returned_result = BAD_RESULT_PREFIX in str(error) or "answers with texts" in str(
+                has_bad_result = BAD_RESULT_PREFIX in str(error) or "answers with texts" in str(
                     error
                 )
-                if lacks_signature and not returned_result:
-                    raise missing_signature((c.name for c in fitted.columns), error) from None
-            return runtime.result_names(), scores, validate.label[rows]
+                if lacks_signature and not has_bad_result:
+                    raise missing_signature((c.name for c in model.columns), error) from None
+            return runtime.result_names(), scores, validation_split.label[rows]
 
 
 def _output_indexes(
@@ -149,7 +156,7 @@ def _output_indexes(
     if indexes := match_outputs(names, answer, options):
         return indexes
     if len(names) == len(answer.names):
-        matches = [find_column(part, names) for part in answer.names]
+        matches = [find_column(output_name, names) for output_name in answer.names]
         aligned_count = sum(match == index for index, match in enumerate(matches))
         if answer.kind == "quantiles" or aligned_count == len(names) - 1:
             return range(len(names))
@@ -184,21 +191,23 @@ def signature_order(
     return indexes
 
 
-def reorder_targets(fitted: FittedModel, indexes: Sequence[int]) -> FittedModel:
+def reorder_targets(fitted_model: FittedModel, indexes: Sequence[int]) -> FittedModel:
     """Reorders a multi-target model's outputs. Raises BadInput if that is not supported."""
     if list(indexes) == sorted(indexes):
-        return fitted
-    if fitted.framework == "onnx":
+        return fitted_model
+    if fitted_model.framework == "onnx":
         from tondo.training.package.onnx_models import with_classes
 
-        model = with_classes(fitted.model, indexes, len(indexes))
-    elif fitted.framework == "python":
-        model = with_metadata(fitted.model, outputs=[str(index) for index in indexes])
+        model = with_classes(fitted_model.model, indexes, len(indexes))
+    elif fitted_model.framework == "python":
+        model = with_metadata(fitted_model.model, outputs=[str(index) for index in indexes])
     else:
         raise BadInput(
             f"the model's signature orders its targets differently from the family, and the "
-            f"outputs of a {fitted.framework} model cannot be reordered",
+            f"outputs of a {fitted_model.framework} model cannot be reordered",
             "Reorder the label's targets in model.py to match the signature.",
         )
-    expected = None if fitted.expected is None else fitted.expected[:, list(indexes)]
-    return replace(fitted, model=model, expected=expected)
+    expected_scores = (
+        None if fitted_model.expected is None else fitted_model.expected[:, list(indexes)]
+    )
+    return replace(fitted_model, model=model, expected=expected_scores)

@@ -79,10 +79,10 @@ class NetworkTrainer(ResumableTrainer):
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         """Loads all rows on every worker, because a shuffled batch can include any row."""
-        train, validate = (
+        train_rows, validation_rows = (
             collect_rows(job, read(file, 0, 1)) for file in (job.train, job.validate)
         )
-        return LoadedRows(train, validate, is_on_disk(train.matrix))
+        return LoadedRows(train_rows, validation_rows, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -92,23 +92,23 @@ class NetworkTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
-        settings, (train, validate, _) = self._settings(job), rows
+        settings, (train_rows, validation_rows, _) = self._settings(job), rows
         with _use_threads_and_seed(job):
-            network = self.network(job, self.architecture(job, train.matrix.shape[1]))
-            network = self.prepared(network, job, train).to(self._device)
+            network = self.network(job, self.architecture(job, train_rows.matrix.shape[1]))
+            network = self.prepared(network, job, train_rows).to(self._device)
             optimizer = torch.optim.AdamW(
-                [part for part in network.parameters() if part.requires_grad],
+                [param for param in network.parameters() if param.requires_grad],
                 lr=settings["learning_rate"],
                 weight_decay=settings["weight_decay"],
                 fused=True,
             )
             loop_class = TwoTowerLoop if job.answer.kind == "retrieval" else TrainingLoop
             loop = loop_class(job, settings["batch_size"], self._device)
-            examples = self.examples(network, train), self.examples(network, validate)
+            examples = self.examples(network, train_rows), self.examples(network, validation_rows)
             try:
                 return loop.train(network, optimizer, *examples, start, save, is_urgent)
             except Diverged as error:
-                hint = error.hint + self.extremes(network, job, train)
+                hint = error.hint + self.extremes(network, job, train_rows)
                 raise TrainingError(error.what, hint) from None
 
     def finish(
@@ -120,8 +120,8 @@ class NetworkTrainer(ResumableTrainer):
             network = self.network(job, architecture).eval()
             network.load_state_dict(checkpoint_tensors(last), strict=False)
             model = save(network.state_dict(), architecture.metadata())
-            expected = predict_scores(network.double(), torch.from_numpy(matrix).double())
-        fitted = FittedModel(
+            expected_scores = predict_scores(network.double(), torch.from_numpy(matrix).double())
+        fitted_model = FittedModel(
             model=model,
             best_round=best_round(last.curve[job.metric], job.metric),
             curve=last.curve,
@@ -129,30 +129,30 @@ class NetworkTrainer(ResumableTrainer):
             framework="torch",
             framework_version=str(torch.__version__),
             attempts=attempts,
-            expected=expected,
+            expected=expected_scores,
         )
-        return quantize_network(fitted) if self._settings(job)["int8"] else fitted
+        return quantize_network(fitted_model) if self._settings(job)["int8"] else fitted_model
 
     def _settings(self, job: TrainingJob) -> Mapping[str, Any]:
         return resolve_network_settings(job.name, self.framework, job.parameters)
 
 
-def quantize_network(fitted: FittedModel) -> FittedModel:
+def quantize_network(fitted_model: FittedModel) -> FittedModel:
     """Quantizes a network's weights to int8. Raises BadInput if no layer is large enough."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / FILES["torch"]
-        path.write_bytes(fitted.model)
-        original, module = read_architecture(path), load_module(path)
+        path.write_bytes(fitted_model.model)
+        architecture, module = read_architecture(path), load_module(path)
     if not quantize_module(module):
         raise BadInput(
             f"int8 quantization requires a layer with at least {MIN_INT8_WEIGHTS:,} weights, "
             "because it slows down smaller layers",
             "Remove the int8 parameter.",
         )
-    inner = {"module": original.module, "arguments": dict(original.arguments)}
-    wrapper = Architecture("int8", {"columns": original.arguments["columns"], **inner})
+    inner_spec = {"module": architecture.module, "arguments": dict(architecture.arguments)}
+    wrapper = Architecture("int8", {"columns": architecture.arguments["columns"], **inner_spec})
     tensors = {f"network.{name}": tensor for name, tensor in module.state_dict().items()}
-    return replace(fitted, model=save(tensors, wrapper.metadata()), expected=None)
+    return replace(fitted_model, model=save(tensors, wrapper.metadata()), expected=None)
 
 
 def device_for(gpus: float) -> str:
@@ -162,8 +162,8 @@ def device_for(gpus: float) -> str:
 
 def output_arguments(answer: Answer) -> dict[str, Any]:
     """Returns a Network's output arguments. ``outputs`` is omitted for a single output."""
-    parts = {} if answer.is_single else {"outputs": len(answer.names)}
-    return {"is_probability": answer.kind in ("probability", "classes"), **parts}
+    extra_arguments = {} if answer.is_single else {"outputs": len(answer.names)}
+    return {"is_probability": answer.kind in ("probability", "classes"), **extra_arguments}
 
 
 @contextmanager
@@ -172,7 +172,7 @@ def _use_threads_and_seed(job: TrainingJob) -> Iterator[None]:
 
     Raises TrainingError if the block runs out of memory.
     """
-    threads = torch.get_num_threads()
+    previous_threads = torch.get_num_threads()
     torch.set_num_threads(job.threads)
     try:
         with torch.random.fork_rng(devices=[]):
@@ -185,4 +185,4 @@ def _use_threads_and_seed(job: TrainingJob) -> Iterator[None]:
         message = f"{job.name}: not enough memory for the network"
         raise TrainingError(message, "Lower batch_size, or choose a smaller network.") from error
     finally:
-        torch.set_num_threads(threads)
+        torch.set_num_threads(previous_threads)

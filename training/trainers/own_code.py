@@ -72,8 +72,10 @@ def custom_model(
     if not Path(source).is_file():
         raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS_HINT)
     class_dir, project = import_folders(Path(source))
-    code = {file.relative_to(project).as_posix(): file for file in _code_in(class_dir, project)}
-    model_files, packed = ({}, None) if files is None else pack(Path(files), project)
+    code_files = {
+        file.relative_to(project).as_posix(): file for file in _code_in(class_dir, project)
+    }
+    model_files, packed_files = ({}, None) if files is None else pack(Path(files), project)
     spec = {
         "batch_time": validate_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
@@ -85,21 +87,23 @@ def custom_model(
         "time_limit": validate_duration("custom_model", "time_limit", time_limit),
     }
     remark = rounding_warning(lossy_sample_columns(dataset.inputs, family_rows(dataset)))
-    return replace(pack_code(spec, dataset, code, model_files), files=packed, remark=remark)
+    return replace(
+        pack_code(spec, dataset, code_files, model_files), files=packed_files, remark=remark
+    )
 
 
 def pack_code(
     spec: Mapping[str, Any],
     dataset: Dataset,
-    code: Mapping[str, Path],
+    code_files: Mapping[str, Path],
     files: Mapping[str, Path],
 ) -> FittedModel:
     """Archives a class spec, its code and its files (keyed by archive name) as a model."""
     spec = {**spec, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
-    content = {f"{CODE}/{name}": file for name, file in code.items()}
-    content |= {f"{FILES}/{name}": file for name, file in files.items()}
+    archive_entries = {f"{CODE}/{name}": file for name, file in code_files.items()}
+    archive_entries |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(
-        model=write_archive(spec, content),
+        model=write_archive(spec, archive_entries),
         best_round=0,
         curve={},
         seconds=0.0,

@@ -22,8 +22,8 @@ def scratch_folder() -> Path:
     processes.
     """
     if not _folder:
-        for leftover in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
-            _remove_unused(leftover)
+        for old_folder in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
+            _remove_unused(old_folder)
         _folder.append(Path(tempfile.mkdtemp(prefix=_PREFIX)))
         # The OS releases this lock when the process exits, even after a crash.
         fcntl.flock(os.open(_folder[0], os.O_RDONLY), fcntl.LOCK_SH)

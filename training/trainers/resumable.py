@@ -60,12 +60,12 @@ def read_checkpoint(folder: Path) -> Checkpoint:
     try:
         model = (folder / _MODEL_FILE).read_bytes()
         state = orjson.loads((folder / _STATE_FILE).read_bytes())
-        intact = hashlib.sha256(model).hexdigest() == state["digest"]
+        is_intact = hashlib.sha256(model).hexdigest() == state["digest"]
         curve = {name: tuple(values) for name, values in state["curve"].items()}
         rounds = int(state["rounds"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"the checkpoint {folder} cannot be read: {error}") from error
-    if not intact:
+    if not is_intact:
         raise DamagedData(f"the checkpoint {folder} is damaged", "Start a new run.")
     return Checkpoint(model, rounds, curve)
 
@@ -115,8 +115,8 @@ class ResumableTrainer(Trainer, ABC):
         start_time = time.perf_counter()
         rows = self.load_rows(job)
         checkpoint = self.train(rows, job, Checkpoint(), progress_callback(job, report))
-        fitted = self.finish(job, checkpoint, time.perf_counter() - start_time)
-        return replace(fitted, from_disk=rows.from_disk)
+        fitted_model = self.finish(job, checkpoint, time.perf_counter() - start_time)
+        return replace(fitted_model, from_disk=rows.from_disk)
 
 
 def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:

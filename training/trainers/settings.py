@@ -65,16 +65,16 @@ def _type_mismatch(value: Any, default: Any) -> str:
     if isinstance(default, bool):
         return "" if isinstance(value, bool) else "true or false"
     if default == ():
-        are_names = isinstance(value, list | tuple) and all(isinstance(n, str) for n in value)
-        return "" if are_names else "a list of names"
+        is_name_list = isinstance(value, list | tuple) and all(isinstance(n, str) for n in value)
+        return "" if is_name_list else "a list of names"
     if isinstance(default, tuple):
-        are_widths = isinstance(value, list | tuple) and not any(
+        is_width_list = isinstance(value, list | tuple) and not any(
             _type_mismatch(n, 1) for n in value
         )
-        return "" if are_widths else "a list of positive integers"
+        return "" if is_width_list else "a list of positive integers"
     if isinstance(default, int):
-        is_count = isinstance(value, int) and not isinstance(value, bool) and value > 0
-        return "" if is_count else "a positive integer"
+        is_positive_int = isinstance(value, int) and not isinstance(value, bool) and value > 0
+        return "" if is_positive_int else "a positive integer"
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
     return "" if is_number and 0 <= value < float("inf") else "a non-negative number"
 
@@ -85,12 +85,12 @@ def parameters_at(parameters: Mapping[str, Any], rounds: int) -> dict[str, Any]:
     ``schedule`` is a list of (start round, new values) pairs. A change takes effect with the next
     block of ``report_every`` rounds. Raises BadInput for a malformed schedule.
     """
-    current = dict(parameters)
-    schedule = current.pop("schedule", ())
+    active_parameters = dict(parameters)
+    schedule = active_parameters.pop("schedule", ())
     try:
         for start, changes in schedule:
-            current |= changes if start <= rounds else {}
+            active_parameters |= changes if start <= rounds else {}
     except (TypeError, ValueError):
         message = f"the schedule {schedule!r} is not a list of [round, parameters] pairs"
         raise BadInput(message, "Use a schedule such as [[100, {eta: 0.1}]].") from None
-    return current
+    return active_parameters

@@ -104,23 +104,27 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
             f"fit_sklearn: {estimator!r} is not an estimator",
             "Pass an instance, such as LogisticRegression().",
         )
-    start_time, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
-    is_named, answer = _selects_by_name(estimator), dataset.answer
+    start_time, train_split, name = time.perf_counter(), dataset.train, type(estimator).__name__
+    uses_names, answer = _selects_by_name(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
-    rows = dataset.frame("train") if is_named else train.matrix
+    rows = dataset.frame("train") if uses_names else train_split.matrix
     try:
-        estimator.fit(rows, train.label.astype(np.int64) if is_classifier else train.label)
+        estimator.fit(
+            rows, train_split.label.astype(np.int64) if is_classifier else train_split.label
+        )
     except ValueError as error:
         raise TrainingError(f"{name} failed to train: {reason(error)}", _IMPUTE_HINT) from None
     if is_classifier:
         check_probabilities(estimator)
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
-    names = (input_names_of(estimator) or list(rows)) if is_named else input_names(dataset.columns)
-    fitted = convert_estimator(
-        estimator, dataset, EstimatorUsage(is_named, classes, find_input_steps(estimator, names))
+    names = (
+        (input_names_of(estimator) or list(rows)) if uses_names else input_names(dataset.columns)
     )
-    remark = "; ".join(filter(None, (fitted.remark, _fitted_levels_remark(estimator, answer))))
-    return replace(fitted, seconds=time.perf_counter() - start_time, remark=remark)
+    model = convert_estimator(
+        estimator, dataset, EstimatorUsage(uses_names, classes, find_input_steps(estimator, names))
+    )
+    remark = "; ".join(filter(None, (model.remark, _fitted_levels_remark(estimator, answer))))
+    return replace(model, seconds=time.perf_counter() - start_time, remark=remark)
 
 
 def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
@@ -149,11 +153,11 @@ def convert_estimator(
     estimator: Any,
     dataset: Dataset,
     usage: EstimatorUsage,
-    native: Callable[[], FittedModel] | None = None,
+    to_native: Callable[[], FittedModel] | None = None,
 ) -> FittedModel:
     """Converts a fitted estimator to the fastest format that gives the same predictions.
 
-    Tries the library's own format (through ``native``), then ONNX, then a pickle served in a
+    Tries the library's own format (through ``to_native``), then ONNX, then a pickle served in a
     separate process. Raises BadInput if the estimator cannot predict the family's rows.
     """
     import sklearn
@@ -164,16 +168,16 @@ def convert_estimator(
     reference = ReferenceEstimator(estimator, _input_spec(dataset, usage))
     if medians := required_medians(dataset, reference, encoder_categories(usage.readers)):
         dataset = impute_missing(dataset, medians)
-    expected = _predict_split(reference, dataset, "validate")
+    expected_scores = _predict_split(reference, dataset, "validate")
     columns, failure_reason = _probe_columns(dataset, usage, medians), ""
-    as_onnx: Callable[[], FittedModel] = partial(_export_onnx, estimator, dataset, usage, columns)
-    for convert in (native, as_onnx) if native else (as_onnx,):
+    to_onnx: Callable[[], FittedModel] = partial(_export_onnx, estimator, dataset, usage, columns)
+    for convert in (to_native, to_onnx) if to_native else (to_onnx,):
         try:
-            fitted = convert()
-            verify_conversion(fitted, reference, dataset, expected, columns)
+            fitted_model = convert()
+            verify_conversion(fitted_model, reference, dataset, expected_scores, columns)
             # Check this last: the first failure reason is stored and affects the package digest.
             categorical_names = {
-                column.name for column in fitted.columns if column.categories is not None
+                column.name for column in fitted_model.columns if column.categories is not None
             }
             if blocker := conversion_blocker(estimator, text_steps(estimator, categorical_names)):
                 raise NotConvertible(blocker)
@@ -188,25 +192,25 @@ def convert_estimator(
     else:
         for split in ("train", "test"):
             _predict_split(reference, dataset, split)
-        _check_batch_independence(reference, dataset, expected)
-        fitted = _pack_pickle(reference, dataset, failure_reason)
+        _check_batch_independence(reference, dataset, expected_scores)
+        fitted_model = _pack_pickle(reference, dataset, failure_reason)
     remarks = (
-        fitted.remark,
+        fitted_model.remark,
         median_remark(type(estimator).__name__, medians),
         _encoder_remark(usage.readers),
     )
     return replace(
-        fitted,
+        fitted_model,
         framework_version=f"scikit-learn {sklearn.__version__}",
-        expected=expected,
+        expected=expected_scores,
         remark="; ".join(filter(None, remarks)),
     )
 
 
-def _encoder_remark(readers: Sequence[InputStep]) -> str:
+def _encoder_remark(input_steps: Sequence[InputStep]) -> str:
     """Returns a warning about columns whose encoder rejects unseen categories, or ""."""
-    strict = [r for r in readers if getattr(r.step, "handle_unknown", "") == "error"]
-    names = ", ".join(encoder_categories(strict))
+    strict_encoders = [r for r in input_steps if getattr(r.step, "handle_unknown", "") == "error"]
+    names = ", ".join(encoder_categories(strict_encoders))
     return names and f"unseen categories of {names} raise an error (handle_unknown='error')"
 
 
@@ -214,15 +218,15 @@ def _selects_by_name(estimator: Any) -> bool:
     """Whether the estimator selects columns by name."""
     if hasattr(estimator, "feature_names_in_"):
         return True
-    parts = (
+    components = (
         (estimator, *estimator.get_params().values()) if hasattr(estimator, "get_params") else ()
     )
     return any(
         callable(columns)
         or isinstance(columns, str)
-        or (isinstance(columns, list | tuple) and any(isinstance(each, str) for each in columns))
-        for part in parts
-        for _, _, columns in getattr(part, "transformers", None) or ()
+        or (isinstance(columns, list | tuple) and any(isinstance(name, str) for name in columns))
+        for component in components
+        for _, _, columns in getattr(component, "transformers", None) or ()
     )
 
 
@@ -275,7 +279,7 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, split: str) 
 
 
 def _check_batch_independence(
-    reference: ReferenceEstimator, dataset: Dataset, expected: Floats
+    reference: ReferenceEstimator, dataset: Dataset, batch_scores: Floats
 ) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
@@ -283,7 +287,7 @@ def _check_batch_independence(
     for row in {*range(min(_SINGLE_ROWS, len(rows))), *incomplete_rows.tolist()}:
         with suppress(NoAnswer):
             prediction = reference.answers(rows.iloc[[row]].reset_index(drop=True))
-            if difference(expected[row : row + 1], prediction) <= FLOAT32_TOLERANCE:
+            if difference(batch_scores[row : row + 1], prediction) <= FLOAT32_TOLERANCE:
                 continue
         raise BadInput(
             f"the output of {type(reference.estimator).__name__} for a row depends on the other "
@@ -294,17 +298,17 @@ def _check_batch_independence(
 
 
 def _probe_columns(
-    dataset: Dataset, usage: EstimatorUsage, imputed: Collection[str]
+    dataset: Dataset, usage: EstimatorUsage, imputed_names: Collection[str]
 ) -> dict[str, ProbedColumn]:
     """Returns the special values and thresholds to probe in each column."""
     rows = FamilyRows(dataset.plan, dataset.train.table)
     values_by_name, thresholds = special_values(usage.readers), split_thresholds(usage.readers)
     columns = {}
     for column in dataset.inputs:
-        name, texts = column.name, usage.forms.get(column.name, {}).get("texts")
-        values = texts or [*values_by_name.get(name, ()), *(column.categories or ())]
+        name, categories = column.name, usage.forms.get(column.name, {}).get("texts")
+        values = categories or [*values_by_name.get(name, ()), *(column.categories or ())]
         dtype = rows.dtype(column)
-        columns[name] = ProbedColumn(dtype, values, thresholds.get(name, ()), name in imputed)
+        columns[name] = ProbedColumn(dtype, values, thresholds.get(name, ()), name in imputed_names)
     return columns
 
 
@@ -319,14 +323,14 @@ def _export_onnx(
     columns = dataset.columns
     if usage.is_named:
         frame = dataset.frame("train")
-        texts = {
+        vocabularies = {
             name: _vocabulary(frame[name], probe_columns[name].known)
             for name in frame
             if frame[name].dtype.kind not in "fiub"
         }
         try:
             graph = pipeline_to_graph(
-                estimator, frame, texts, partial(served.typed, forms=usage.forms)
+                estimator, frame, vocabularies, partial(served.typed, forms=usage.forms)
             )
         except NotConvertible:
             raise
@@ -347,10 +351,10 @@ def _export_onnx(
 
 def _vocabulary(values: Any, categories: Sequence[Any]) -> list[str]:
     """Returns the distinct strings in the training rows and the estimator's categories."""
-    texts = sorted({text for text in (*values, *categories) if isinstance(text, str)})
-    if len(texts) > _MAX_CATEGORIES or any(isinstance(value, list) for value in values[:1]):
+    vocabulary = sorted({text for text in (*values, *categories) if isinstance(text, str)})
+    if len(vocabulary) > _MAX_CATEGORIES or any(isinstance(value, list) for value in values[:1]):
         raise NotConvertible(f"{values.name} has too many texts, or lists")
-    return texts
+    return vocabulary
 
 
 def _pack_pickle(

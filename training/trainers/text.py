@@ -51,8 +51,8 @@ class TextTrainer(NetworkTrainer):
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
         """Builds the pretrained network with all but its last layers frozen."""
         network = TextNetwork(**architecture.arguments)
-        pretrained = read_tensors(self._settings(job)["pretrained"], architecture.arguments)
-        network.load_state_dict(pretrained, strict=False)
+        weights = read_tensors(self._settings(job)["pretrained"], architecture.arguments)
+        network.load_state_dict(weights, strict=False)
         network.requires_grad_(False)
         network.upper.requires_grad_(True)
         network.answer.requires_grad_(True)
@@ -69,16 +69,16 @@ class TextTrainer(NetworkTrainer):
         network.eval()
         with torch.no_grad():
             for batch in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
-                hidden = network.read(tokens[batch].to(self._device))
-                vectors[batch, : hidden.shape[1]] = hidden.cpu()
+                hidden_states = network.read(tokens[batch].to(self._device))
+                vectors[batch, : hidden_states.shape[1]] = hidden_states.cpu()
         return Examples(vectors, rows)
 
 
-def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
+def read_arguments(name: str, columns: int, tuned_layers: int) -> dict[str, Any]:
     """Returns the TextNetwork arguments for a pretrained model and ``columns`` tokens.
 
-    ``tuned`` is the number of layers to train. Raises BadInput if the model type is unsupported, or
-    has too few layers or positions.
+    ``tuned_layers`` is the number of layers to train. Raises BadInput if the model type is
+    unsupported, or has too few layers or positions.
     """
     config = _read_config(name)
     kind, layers = config.get("model_type"), config.get("num_hidden_layers", 0)
@@ -88,7 +88,7 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
             f"Choose a model of type {', '.join(_POSITION_OFFSETS)} with gelu activation.",
         )
     limit = config["max_position_embeddings"] - _POSITION_OFFSETS[kind]
-    if columns > limit or tuned > layers:
+    if columns > limit or tuned_layers > layers:
         raise BadInput(
             f"pretrained model {name} supports at most {layers} tuned layers and {limit} tokens",
             "Lower max_tokens or tuned_layers.",
@@ -100,27 +100,27 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
         "heads": config["num_attention_heads"],
         "inner": config["intermediate_size"],
         "layers": layers,
-        "tuned": tuned,
+        "tuned": tuned_layers,
         "epsilon": config["layer_norm_eps"],
     }
 
 
 def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
     """Loads the pretrained weights for a TextNetwork, except for its output layer."""
-    pretrained = _normalize_names(load_file(pretrained_file(name, "model.safetensors")))
+    weights = _normalize_names(load_file(pretrained_file(name, "model.safetensors")))
     offset, columns = _POSITION_OFFSETS[_read_config(name)["model_type"]], arguments["columns"]
-    positions = pretrained["embeddings.position_embeddings.weight"][offset : offset + columns]
+    positions = weights["embeddings.position_embeddings.weight"][offset : offset + columns]
     tensors = {
-        "words.weight": pretrained["embeddings.word_embeddings.weight"],
-        "places.weight": positions + pretrained["embeddings.token_type_embeddings.weight"][0],
-        "norm.weight": pretrained["embeddings.LayerNorm.weight"],
-        "norm.bias": pretrained["embeddings.LayerNorm.bias"],
+        "words.weight": weights["embeddings.word_embeddings.weight"],
+        "places.weight": positions + weights["embeddings.token_type_embeddings.weight"][0],
+        "norm.weight": weights["embeddings.LayerNorm.weight"],
+        "norm.bias": weights["embeddings.LayerNorm.bias"],
     }
     frozen_layers = arguments["layers"] - arguments["tuned"]
     for layer in range(arguments["layers"]):
         prefix = f"lower.{layer}" if layer < frozen_layers else f"upper.{layer - frozen_layers}"
-        parts = _layer_weights(pretrained, f"encoder.layer.{layer}")
-        tensors |= {f"{prefix}.{part}": tensor for part, tensor in parts.items()}
+        layer_tensors = _layer_weights(weights, f"encoder.layer.{layer}")
+        tensors |= {f"{prefix}.{key}": tensor for key, tensor in layer_tensors.items()}
     return tensors
 
 
@@ -131,23 +131,23 @@ def _read_config(name: str) -> Any:
 def _normalize_names(tensors: Tensors) -> Tensors:
     """Strips the model prefix from tensor names and updates legacy LayerNorm names."""
     legacy_names = {"LayerNorm.gamma": "LayerNorm.weight", "LayerNorm.beta": "LayerNorm.bias"}
-    normalized = {}
+    renamed_tensors = {}
     for name, tensor in tensors.items():
         key = name.removeprefix("bert.").removeprefix("roberta.")
         for old_name, new_name in legacy_names.items():
             key = key.replace(old_name, new_name)
-        normalized[key] = tensor
-    return normalized
+        renamed_tensors[key] = tensor
+    return renamed_tensors
 
 
-def _layer_weights(pretrained: Tensors, name: str) -> Tensors:
-    layer = {}
-    for part in ("weight", "bias"):
-        inputs = [
-            pretrained[f"{name}.attention.self.{input}.{part}"]
-            for input in ("query", "key", "value")
+def _layer_weights(weights: Tensors, name: str) -> Tensors:
+    layer_tensors = {}
+    for param in ("weight", "bias"):
+        qkv_tensors = [
+            weights[f"{name}.attention.self.{projection}.{param}"]
+            for projection in ("query", "key", "value")
         ]
-        layer[f"self_attn.in_proj_{part}"] = torch.cat(inputs)
+        layer_tensors[f"self_attn.in_proj_{param}"] = torch.cat(qkv_tensors)
         for torch_name, pretrained_name in _SUBLAYER_NAMES.items():
-            layer[f"{torch_name}.{part}"] = pretrained[f"{name}.{pretrained_name}.{part}"]
-    return layer
+            layer_tensors[f"{torch_name}.{param}"] = weights[f"{name}.{pretrained_name}.{param}"]
+    return layer_tensors

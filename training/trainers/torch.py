@@ -57,17 +57,17 @@ class TorchTrainer(NetworkTrainer):
         mean, std = _mean_and_std(job, rows.matrix)
         network.scale(torch.from_numpy(mean), torch.from_numpy(std))
         if job.items and network.is_probability:
-            odds = torch.logit(torch.tensor(rows.label.mean()), eps=1e-6)
-            torch.nn.init.constant_(network.bias, odds.item())
+            log_odds = torch.logit(torch.tensor(rows.label.mean()), eps=1e-6)
+            torch.nn.init.constant_(network.bias, log_odds.item())
         return network
 
     def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
         mean, std = _mean_and_std(job, rows.matrix)
         max_z = np.zeros(len(mean))
-        for part in _iter_chunks(rows.matrix):
-            distance = np.nanmax(np.abs(part - mean) / std, axis=0, initial=0.0)
-            max_z = np.maximum(max_z, distance)
+        for chunk in _iter_chunks(rows.matrix):
+            z_scores = np.nanmax(np.abs(chunk - mean) / std, axis=0, initial=0.0)
+            max_z = np.maximum(max_z, z_scores)
         names = job.columns or [f"column {index}" for index in range(len(max_z))]
         outlier_columns = [
             names[index] for index in np.argsort(-max_z) if max_z[index] > MAX_Z_SCORE
@@ -86,17 +86,17 @@ def _mean_and_std(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
     Categorical columns get an infinite standard deviation, which scales their codes to 0.
     """
 
-    def mean(values: Callable[[Floats], Floats]) -> Floats:
-        present = ((part, np.isfinite(part)) for part in _iter_chunks(matrix))
+    def compute_mean(transform: Callable[[Floats], Floats]) -> Floats:
+        masked_chunks = ((chunk, np.isfinite(chunk)) for chunk in _iter_chunks(matrix))
         sums = [
-            (np.where(finite, values(part), 0.0).sum(axis=0), finite.sum(axis=0))
-            for part, finite in present
+            (np.where(is_finite, transform(chunk), 0.0).sum(axis=0), is_finite.sum(axis=0))
+            for chunk, is_finite in masked_chunks
         ]
-        total, count = (np.sum(each, axis=0) for each in zip(*sums, strict=True))
+        total, count = (np.sum(terms, axis=0) for terms in zip(*sums, strict=True))
         return np.asarray(total / np.maximum(count, 1))
 
-    center = mean(lambda part: part)
-    std = np.sqrt(mean(lambda part: (part - center) ** 2))
+    center = compute_mean(lambda chunk: chunk)
+    std = np.sqrt(compute_mean(lambda chunk: (chunk - center) ** 2))
     std[std == 0] = 1.0
     std[np.flatnonzero(job.categories)] = np.inf
     return center, std

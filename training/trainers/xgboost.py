@@ -100,14 +100,14 @@ class LocalTrainer(ResumableTrainer):
         if self._keep:
             self._keep.mkdir(parents=True, exist_ok=True)
             write_checkpoint(self._keep, checkpoint)
-        fitted = self.finish(job, checkpoint, time.perf_counter() - start_time)
-        return replace(fitted, from_disk=rows.from_disk)
+        fitted_model = self.finish(job, checkpoint, time.perf_counter() - start_time)
+        return replace(fitted_model, from_disk=rows.from_disk)
 
     def _rows(self, job: TrainingJob) -> LoadedRows:
-        binning = [job.parameters.get(name) for name in ("tree_method", "max_bin")]
+        bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin")]
         files = [(path, path.stat()) for path in (job.train, job.validate)]
-        stamps = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
-        cache_key = stamps, job.threads, [*job.categories], binning
+        file_stats = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
+        cache_key = file_stats, job.threads, [*job.categories], bin_settings
         if self._loaded is not None and self._loaded[0] == cache_key:
             return self._loaded[1]
         self._loaded = None  # free the memory before loading new rows
@@ -122,9 +122,11 @@ class LocalTrainer(ResumableTrainer):
         with _translate_xgboost_errors(job):
             parts = mask_categories(read(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
-            train = _build_dmatrix(job, train_rows, is_training=True)
-            validate = _build_dmatrix(job, collect_rows(job, read(job.validate, shard, shards)))
-            return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
+            train_matrix = _build_dmatrix(job, train_rows, is_training=True)
+            validation_matrix = _build_dmatrix(
+                job, collect_rows(job, read(job.validate, shard, shards))
+            )
+            return LoadedRows(train_matrix, validation_matrix, is_on_disk(train_rows.matrix))
 
     def train(
         self,
@@ -134,18 +136,18 @@ class LocalTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: IsUrgent = never_urgent,
     ) -> Checkpoint:
-        current, booster = start, None
-        while not _is_finished(current, job):
+        checkpoint, booster = start, None
+        while not _is_finished(checkpoint, job):
             with _translate_xgboost_errors(job):
                 if booster is None or _uses_sampling(job):
-                    model = bytearray(current.model) if current.model else None
-                    parameters = _build_parameters(job, current.rounds)
+                    model = bytearray(checkpoint.model) if checkpoint.model else None
+                    parameters = _build_parameters(job, checkpoint.rounds)
                     booster = xgboost.Booster(
                         parameters, [rows.train, rows.validate], model_file=model
                     )
-                current = _train_block(booster, rows, job, current, is_urgent)
-            save(current)
-        return current
+                checkpoint = _train_block(booster, rows, job, checkpoint, is_urgent)
+            save(checkpoint)
+        return checkpoint
 
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
@@ -155,12 +157,20 @@ class LocalTrainer(ResumableTrainer):
                 f"{job.name} finished without producing a model", "See the run's log."
             )
         # Later rounds of DART change the weights of earlier trees.
-        truncate = job.early_stopping and job.parameters.get("booster") != "dart"
-        best = best_round(last.curve[job.metric], job.metric) if truncate else last.rounds - 1
+        should_truncate = job.early_stopping and job.parameters.get("booster") != "dart"
+        best_index = (
+            best_round(last.curve[job.metric], job.metric) if should_truncate else last.rounds - 1
+        )
         booster = xgboost.Booster(model_file=bytearray(last.model))
-        model = bytes(booster[: best + 1].save_raw("ubj"))
+        model = bytes(booster[: best_index + 1].save_raw("ubj"))
         return FittedModel(
-            model, best, last.curve, seconds, "xgboost", xgboost.__version__, attempts=attempts
+            model,
+            best_index,
+            last.curve,
+            seconds,
+            "xgboost",
+            xgboost.__version__,
+            attempts=attempts,
         )
 
 
@@ -173,13 +183,13 @@ def _build_dmatrix(
     which is used for on-disk rows.
     """
     rows, options = sort_by_group(rows), dict[str, Any](nthread=job.threads)
-    is_default = job.parameters.get("tree_method", _TREE_METHOD) == _TREE_METHOD
-    is_binned = is_training and is_default
+    uses_hist = job.parameters.get("tree_method", _TREE_METHOD) == _TREE_METHOD
+    is_binned = is_training and uses_hist
     if any(job.categories):
         options["enable_categorical"] = True
     if is_binned and "max_bin" in job.parameters:
         options["max_bin"] = job.parameters["max_bin"]
-    if is_on_disk(rows.matrix) and is_default:
+    if is_on_disk(rows.matrix) and uses_hist:
         matrix_class = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
         return matrix_class(_ChunkIterator(job, rows), **options)
     matrix_class = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
@@ -224,7 +234,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
 @contextmanager
 def _translate_xgboost_errors(job: TrainingJob) -> Iterator[None]:
     """Converts XGBoost errors and unused-parameter warnings to TrainingError."""
-    with warnings.catch_warnings(record=True) as caught:
+    with warnings.catch_warnings(record=True) as caught_warnings:
         warnings.simplefilter("always", UserWarning)  # leave other warning categories alone
         try:
             yield
@@ -233,20 +243,20 @@ def _translate_xgboost_errors(job: TrainingJob) -> Iterator[None]:
                 f"{job.name}: XGBoost failed: {_error_summary(error)}",
                 "Check the model's parameters.",
             ) from error
-    for warning in caught:
-        unused = _UNUSED_WARNING.search(str(warning.message))
-        if unused:
+    for warning in caught_warnings:
+        match = _UNUSED_WARNING.search(str(warning.message))
+        if match:
             raise TrainingError(
-                f"{job.name}: XGBoost does not use parameter {unused.group(1)}",
+                f"{job.name}: XGBoost does not use parameter {match.group(1)}",
                 "Check the spelling, and whether the tree method supports it.",
             )
         warnings.warn_explicit(warning.message, warning.category, warning.filename, warning.lineno)
 
 
-def _is_finished(current: Checkpoint, job: TrainingJob) -> bool:
+def _is_finished(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     """Whether training is done. Early stopping applies only at the end of a full block."""
-    is_mid_block = current.rounds % job.report_every and current.rounds < job.rounds
-    return not is_mid_block and should_stop(current, job)
+    is_mid_block = checkpoint.rounds % job.report_every and checkpoint.rounds < job.rounds
+    return not is_mid_block and should_stop(checkpoint, job)
 
 
 def _train_block(
@@ -292,22 +302,26 @@ def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: Tra
 
 def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     defaults = {"objective": "binary:logistic", "tree_method": _TREE_METHOD, "verbosity": 1}
-    fixed: dict[str, Any] = {
+    fixed_parameters: dict[str, Any] = {
         "nthread": job.threads,
         "seed": job.seed + first_round,
         "seed_per_iteration": True,
         "eval_metric": _eval_metrics(job),
     }
     if job.answer.kind == "classes":
-        fixed |= {"objective": "multi:softprob", "num_class": len(job.answer.names)}
+        fixed_parameters |= {"objective": "multi:softprob", "num_class": len(job.answer.names)}
     if job.answer.kind == "quantiles":
-        fixed["quantile_alpha"] = [float(level) for level in job.answer.names]
-    return {**defaults, **_coerce_parameters(parameters_at(job.parameters, first_round)), **fixed}
+        fixed_parameters["quantile_alpha"] = [float(level) for level in job.answer.names]
+    return {
+        **defaults,
+        **_coerce_parameters(parameters_at(job.parameters, first_round)),
+        **fixed_parameters,
+    }
 
 
 def _eval_metrics(job: TrainingJob) -> list[str]:
-    extra = job.parameters.get("eval_metric", ("logloss",) if job.metric == "auc" else ())
-    metrics = [extra] if isinstance(extra, str) else list(extra)
+    extra_metrics = job.parameters.get("eval_metric", ("logloss",) if job.metric == "auc" else ())
+    metrics = [extra_metrics] if isinstance(extra_metrics, str) else list(extra_metrics)
     return list(
         dict.fromkeys([*metrics, _METRIC_NAMES.get((job.answer.kind, job.metric), job.metric)])
     )
@@ -342,15 +356,15 @@ def _parameter_error(parameters: Mapping[str, Any]) -> str:
 
     Raises BadInput for unused parameters.
     """
-    with warnings.catch_warnings(record=True) as caught:
+    with warnings.catch_warnings(record=True) as caught_warnings:
         warnings.simplefilter("always", UserWarning)
         try:
             _full_config(parameters)
         except ValueError as error:  # includes XGBoostError
             return _error_summary(error)
-    for warning in caught:
-        if unused := _UNUSED_WARNING.search(str(warning.message)):
-            names = unused.group(1).replace('"', "")
+    for warning in caught_warnings:
+        if match := _UNUSED_WARNING.search(str(warning.message)):
+            names = match.group(1).replace('"', "")
             raise BadInput(
                 f"XGBoost does not use the parameter {names}", _unused_parameter_hint(names)
             )
@@ -367,12 +381,12 @@ def _full_config(parameters: Mapping[str, Any]) -> Any:
     classes = {"num_class": 2} if objective.startswith("multi:") else {}
     levels = {"quantile_alpha": [0.5]} if objective == "reg:quantileerror" else {}
     rows = xgboost.DMatrix(np.arange(4.0).reshape(4, 1), label=np.array([0, 1, 0, 1]), nthread=1)
-    complete = {"nthread": 1, **classes, **levels, **parameters, "verbosity": 1}
-    return orjson.loads(xgboost.Booster(complete, [rows]).save_config())
+    all_parameters = {"nthread": 1, **classes, **levels, **parameters, "verbosity": 1}
+    return orjson.loads(xgboost.Booster(all_parameters, [rows]).save_config())
 
 
-def _unused_parameter_hint(unused: str) -> str:
-    name, valid_names = unused.partition(",")[0], set(_parameter_names(_full_config({})))
+def _unused_parameter_hint(unused_names: str) -> str:
+    name, valid_names = unused_names.partition(",")[0], set(_parameter_names(_full_config({})))
     if name in _ROUNDS_ALIASES:
         return "Set the number of rounds with the model's rounds argument."
     if name in valid_names:

@@ -48,37 +48,39 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
     ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
     job, start_time = override_parameters(task.job, trial.parameters), time.perf_counter()
-    metric, best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
+    metric, pick_best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
     history: list[tuple[int, float]] = []
 
-    def snapshot(**outcome: Any) -> Trial:
+    def snapshot_trial(**outcome: Any) -> Trial:
         seconds = round(time.perf_counter() - start_time, 3)
         return replace(trial, seen=tuple(history), seconds=seconds, **outcome)
 
     def on_progress(progress: Progress) -> None:
         if metric in progress.numbers:
             history.append(
-                (progress.done, best([progress.numbers[metric], *(v for _, v in history)]))
+                (progress.done, pick_best([progress.numbers[metric], *(v for _, v in history)]))
             )
             score = score_text(history[-1][1])
             reason = (
                 f"{metric} {score} after {progress.done} rounds was too far behind other trials"
             )
-            report(snapshot(rounds=progress.done, reason=reason))
+            report(snapshot_trial(rounds=progress.done, reason=reason))
 
     try:
         if trial.fold:
             files = (job.train, job.validate)
-            train, validate = (_drop_fold(file, task.folds, trial.fold) for file in files)
-            job = replace(job, train=train, validate=validate)
-        fitted = task.trainer.fit(job, on_progress)
-        value = _validation_metric(fitted, job, task.metric)
-        return snapshot(state=DONE, value=value, rounds=fitted.best_round + 1)
+            train_path, validation_path = (
+                _drop_fold(file, task.folds, trial.fold) for file in files
+            )
+            job = replace(job, train=train_path, validate=validation_path)
+        fitted_model = task.trainer.fit(job, on_progress)
+        value = _validation_metric(fitted_model, job, task.metric)
+        return snapshot_trial(state=DONE, value=value, rounds=fitted_model.best_round + 1)
     except Exception as error:
         if isinstance(error, TondoError) and not isinstance(error, FeatureError | TrainingError):
             raise  # not a trial failure: the run was canceled
         reason = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-        return snapshot(state=FAILED, reason=reason.removeprefix(f"{job.name}: "))
+        return snapshot_trial(state=FAILED, reason=reason.removeprefix(f"{job.name}: "))
 
 
 def override_parameters(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
@@ -95,19 +97,19 @@ def _drop_fold(path: Path, folder: Path, fold: int) -> Path:
         folder.mkdir(parents=True, exist_ok=True)
         table = pq.read_table(path)
         mask = np.arange(table.num_rows) % FOLDS != fold - 1
-        with atomic_write(fold_path, unique_temporary(fold_path)) as temporary:
-            pq.write_table(table.filter(pa.array(mask)), temporary, compression="lz4")
+        with atomic_write(fold_path, unique_temporary(fold_path)) as temp_path:
+            pq.write_table(table.filter(pa.array(mask)), temp_path, compression="lz4")
     return fold_path
 
 
-def _validation_metric(fitted: FittedModel, job: TrainingJob, metric: str) -> float:
+def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: str) -> float:
     """Computes the validation metric. Raises TrainingError if it is undefined."""
     rows = read_rows(job.validate)
-    scores, is_retrieval = fitted.expected, job.answer.kind == "retrieval"
+    scores, is_retrieval = fitted_model.expected, job.answer.kind == "retrieval"
     if scores is None or is_retrieval:
         with tempfile.TemporaryDirectory() as folder:
-            (Path(folder) / FILES[fitted.framework]).write_bytes(fitted.model)
-            runtime: Any = open_runtime(fitted.framework, Path(folder))
+            (Path(folder) / FILES[fitted_model.framework]).write_bytes(fitted_model.model)
+            runtime: Any = open_runtime(fitted_model.framework, Path(folder))
         if is_retrieval:
             query, item = runtime.vectors(rows.matrix)
             scores = in_batch_item_ranks(query, item, rows.label)

@@ -35,22 +35,25 @@ class Journal:
         self._resumed, self._before = clock.now(), 0.0
         path.parent.mkdir(parents=True, exist_ok=True)
         content = path.read_bytes() if path.exists() else b""
-        intact = content[: content.rfind(b"\n") + 1]  # a crash may have cut the last line
-        if intact != content:
-            os.truncate(path, len(intact))
-        if not intact:
+        full_lines = content[: content.rfind(b"\n") + 1]  # a crash may have cut the last line
+        if full_lines != content:
+            os.truncate(path, len(full_lines))
+        if not full_lines:
             self._append(inputs)
             return
         try:
-            header, *lines = map(orjson.loads, intact.splitlines())
+            header, *lines = map(orjson.loads, full_lines.splitlines())
             for line in lines:
                 self._replay_line(line)
         except (ValueError, KeyError, TypeError) as error:
             raise DamagedData(f"{path} contains an invalid line: {error}", _RESTART_HINT) from None
-        current = orjson.loads(orjson.dumps(inputs, option=orjson.OPT_NON_STR_KEYS))
-        if changed := [name for name in current if header.get(name) != current[name]]:
+        current_inputs = orjson.loads(orjson.dumps(inputs, option=orjson.OPT_NON_STR_KEYS))
+        if changed_names := [
+            name for name in current_inputs if header.get(name) != current_inputs[name]
+        ]:
             raise Conflict(
-                f"the search cannot be resumed because these inputs changed: {', '.join(changed)}",
+                "the search cannot be resumed because these inputs changed: "
+                f"{', '.join(changed_names)}",
                 _RESTART_HINT,
             )
 

@@ -33,10 +33,12 @@ class SearchPlan:
 
 def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
     """Returns the last round of each generation in population based training."""
-    blocks = training.rounds // training.report_every
-    count = min(GENERATIONS, blocks)
-    ends = [training.report_every * (blocks * (index + 1) // count) for index in range(count - 1)]
-    return [*ends, training.rounds]
+    block_count = training.rounds // training.report_every
+    count = min(GENERATIONS, block_count)
+    end_rounds = [
+        training.report_every * (block_count * (index + 1) // count) for index in range(count - 1)
+    ]
+    return [*end_rounds, training.rounds]
 
 
 def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
@@ -54,9 +56,10 @@ def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
             "population based training cannot be combined with successive halving",
             "Remove --asha, or choose another --search.",
         )
-    if fixed := sorted(plan.space.keys() & {*_IMMUTABLE_PARAMETERS}):
+    if fixed_names := sorted(plan.space.keys() & {*_IMMUTABLE_PARAMETERS}):
         raise BadInput(
-            f"population based training cannot tune {fixed[0]}: it cannot change during training",
+            f"population based training cannot tune {fixed_names[0]}: "
+            "it cannot change during training",
             "Tune this parameter with --search tpe or --search random.",
         )
     if generations < 2:

@@ -43,23 +43,25 @@ class Range:
 
     def steps(self) -> list[Any]:
         """Returns up to 16 values spaced evenly on the range's scale."""
-        spread = np.geomspace if self.log else np.linspace
-        return list(dict.fromkeys(self.nearest(float(n)) for n in spread(self.low, self.high, 16)))
+        make_grid = np.geomspace if self.log else np.linspace
+        return list(
+            dict.fromkeys(self.nearest(float(n)) for n in make_grid(self.low, self.high, 16))
+        )
 
-    def draw(self, random: np.random.Generator) -> Any:
+    def draw(self, rng: np.random.Generator) -> Any:
         """Samples a value from the range."""
-        half = 0.5 if self.is_whole else 0.0  # makes the bounds as likely as other integers
-        low, high = self.low - half, self.high + half
+        padding = 0.5 if self.is_whole else 0.0  # makes the bounds as likely as other integers
+        low, high = self.low - padding, self.high + padding
         if self.log:
-            sample = math.exp(random.uniform(math.log(low), math.log(high)))
+            sample = math.exp(rng.uniform(math.log(low), math.log(high)))
         else:
-            sample = random.uniform(low, high)
+            sample = rng.uniform(low, high)
         return self.nearest(sample)
 
     def nearest(self, value: float) -> Any:
         """Clamps a value to the range, rounding it for an integer range."""
-        clamped = min(max(value, self.low), self.high)
-        return round(clamped) if self.is_whole else clamped
+        clamped_value = min(max(value, self.low), self.high)
+        return round(clamped_value) if self.is_whole else clamped_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,23 +78,23 @@ class Choice:
         """Returns the candidate values in declaration order."""
         return list(self.values)
 
-    def draw(self, random: np.random.Generator) -> Any:
+    def draw(self, rng: np.random.Generator) -> Any:
         """Samples a candidate value uniformly at random."""
-        return self.values[int(random.integers(len(self.values)))]
+        return self.values[int(rng.integers(len(self.values)))]
 
 
 Option = Range | Choice
 Space = Mapping[str, Option]
 
 
-def read_space(texts: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, str]]:
+def read_space(settings: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, str]]:
     """Splits settings into a search space and fixed values, which are returned unparsed.
 
     Raises BadInput for an invalid or empty range.
     """
-    options = {name: _parse_option(name, str(text)) for name, text in texts.items()}
+    options = {name: _parse_option(name, str(text)) for name, text in settings.items()}
     space = {name: option for name, option in options.items() if option is not None}
-    return space, {name: str(text) for name, text in texts.items() if name not in space}
+    return space, {name: str(text) for name, text in settings.items() if name not in space}
 
 
 def boundary_settings(space: Space) -> list[dict[str, Any]]:

@@ -50,8 +50,10 @@ Trials = Mapping[tuple[int, int], Trial]
 def rank_trials(trials: Trials, metric: str) -> list[Trial]:
     """Returns the completed full-data trials, best first. Ties go to the earlier trial."""
     sign = -1 if metric in HIGHER_IS_BETTER else 1
-    scored = [t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None]
-    return sorted(scored, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
+    scored_trials = [
+        t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None
+    ]
+    return sorted(scored_trials, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
 
 def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
@@ -61,7 +63,9 @@ def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
     with the best trial (within two standard errors of the difference).
     """
     ranking = rank_trials(trials, metric)
-    incomplete = [trial for trial in trials.values() if not trial.fold and trial not in ranking]
+    unranked_trials = [
+        trial for trial in trials.values() if not trial.fold and trial not in ranking
+    ]
     return {
         "metric": metric,
         "best": ranking[0].number,
@@ -78,7 +82,7 @@ def summarize_trials(trials: Trials, metric: str) -> TuningSummary:
                 "parameters": dict(trial.parameters),
                 "reason": trial.reason,
             }
-            for trial in (*ranking, *incomplete)
+            for trial in (*ranking, *unranked_trials)
         ],
     }
 
@@ -108,8 +112,8 @@ def read_trials(folder: Path) -> TuningSummary:
     return trials
 
 
-def add_to_report(report: Path) -> None:
+def add_to_report(report_path: Path) -> None:
     """Adds the hyperparameter search summary to a run's report file."""
-    data = orjson.loads(report.read_bytes()) | {"search": read_trials(report.parent)}
-    with atomic_write(report) as temporary:
-        temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
+    data = orjson.loads(report_path.read_bytes()) | {"search": read_trials(report_path.parent)}
+    with atomic_write(report_path) as temp_path:
+        temp_path.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))

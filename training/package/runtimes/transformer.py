@@ -34,7 +34,7 @@ class TextNetwork(Network):
         self.words = torch.nn.Embedding(words, width)
         self.places = torch.nn.Embedding(columns, width)
         self.norm = torch.nn.LayerNorm(width, epsilon)
-        lower, upper = (
+        frozen_layers, tuned_layers = (
             torch.nn.ModuleList(
                 torch.nn.TransformerEncoderLayer(
                     width, heads, inner, dropout, "gelu", epsilon, batch_first=True
@@ -43,27 +43,28 @@ class TextNetwork(Network):
             )
             for count, dropout in ((layers - tuned, 0.0), (tuned, _DROPOUT))
         )
-        self.lower, self.upper = lower, upper
+        self.lower, self.upper = frozen_layers, tuned_layers
         self.answer = torch.nn.Linear(width, outputs)
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the last layer's output for token IDs, or for vectors from ``read``."""
         order = torch.argsort(_token_mask(rows).sum(1), stable=True)
-        parts = [self._raw(part) for part in rows[order].split(_BATCH_SIZE)]
-        return torch.cat(parts)[torch.argsort(order)]
+        batch_outputs = [self._raw(batch) for batch in rows[order].split(_BATCH_SIZE)]
+        return torch.cat(batch_outputs)[torch.argsort(order)]
 
     def read(self, tokens: torch.Tensor) -> torch.Tensor:
         """Encodes tokens with the frozen lower layers, using NaN for padding.
 
         The result has shape (texts, longest sequence, width).
         """
-        empty = torch.isnan(tokens).all(1)
-        first = torch.where(empty, 0.0, tokens[:, 0])  # a missing text is one padding token
-        tokens = _trim_padding(torch.cat([first[:, None], tokens[:, 1:]], 1))
+        is_empty = torch.isnan(tokens).all(1)
+        # A missing text is one padding token.
+        first_tokens = torch.where(is_empty, 0.0, tokens[:, 0])
+        tokens = _trim_padding(torch.cat([first_tokens[:, None], tokens[:, 1:]], 1))
         mask = _token_mask(tokens)
-        words = torch.where(mask, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
+        token_ids = torch.where(mask, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
         positions = (mask.cumsum(1) - 1).clamp(min=0)
-        vectors = self.norm(self.words(words) + self.places(positions))
+        vectors = self.norm(self.words(token_ids) + self.places(positions))
         for layer in self.lower:
             vectors = layer(vectors, src_key_padding_mask=~mask)
         return torch.where(mask[..., None], vectors, torch.nan)

@@ -37,12 +37,12 @@ class CompiledTrees(Runtime):
 
     def __init__(self, path: Path) -> None:
         arrays = load(path.read_bytes())
-        roots, depth, transform, *_ = arrays["about"].tolist()
-        self._transform = TRANSFORMS[transform]
+        tree_count, depth, transform_index, *_ = arrays["about"].tolist()
+        self._transform = TRANSFORMS[transform_index]
         self._parts = len(arrays["base"])
         self._trees = native.Trees(
             *(arrays[name] for name in ("column", "left", "split", "score", "base")),
-            roots,
+            tree_count,
             depth,
             self._transform == "logistic",
             [(column, *table.shape, table.tobytes()) for column, table in _category_tables(arrays)],
@@ -70,21 +70,21 @@ class TreesRuntime(Runtime):
         self._column = arrays["column"].astype(np.int64)
         self._left = arrays["left"].astype(np.int64)
         self._split, self._score, self._base = arrays["split"], arrays["score"], arrays["base"]
-        roots, self._depth, transform, *parts = arrays["about"].tolist()
-        self._transform = TRANSFORMS[transform]
-        self._parts = parts[0] if parts else 1
-        self._roots = np.arange(roots)
+        tree_count, self._depth, transform_index, *output_counts = arrays["about"].tolist()
+        self._transform = TRANSFORMS[transform_index]
+        self._parts = output_counts[0] if output_counts else 1
+        self._roots = np.arange(tree_count)
         self._choices = _category_tables(arrays)
 
     def predict(self, matrix: Floats32) -> Floats:
         if len(matrix) == 1:
             return self._scores(expand_inputs(matrix, self._choices)[0], self._roots)[None]
         rows = max(_BATCH_SIZE // len(self._roots), 1)
-        parts = [
+        batch_scores = [
             self._predict_batch(matrix[start : start + rows])
             for start in range(0, max(len(matrix), 1), rows)
         ]
-        return np.concatenate(parts)
+        return np.concatenate(batch_scores)
 
     def _predict_batch(self, matrix: Floats32) -> Floats:
         values = expand_inputs(matrix, self._choices)
@@ -92,24 +92,26 @@ class TreesRuntime(Runtime):
         start = np.broadcast_to(self._roots, (rows, len(self._roots)))
         return self._scores(values.ravel(), start, np.arange(0, rows * width, width)[:, None])
 
-    def _scores(self, values: Floats32, node: Ints, row_offsets: Ints | None = None) -> Floats:
-        """Traverses the trees from ``node`` to the leaves and sums the leaf scores.
+    def _scores(self, values: Floats32, nodes: Ints, row_offsets: Ints | None = None) -> Floats:
+        """Traverses the trees from ``nodes`` to the leaves and sums the leaf scores.
 
         For a batch, ``row_offsets`` contains each row's start offset in ``values``.
         """
         for _ in range(self._depth):
-            column = self._column[node]
+            column = self._column[nodes]
             if row_offsets is not None:
                 column += row_offsets
-            node = self._left[node] + (values[column] >= self._split[node])
-        scores = self._score[node].reshape(
-            *node.shape[:-1], self._parts, node.shape[-1] // self._parts
+            nodes = self._left[nodes] + (values[column] >= self._split[nodes])
+        scores = self._score[nodes].reshape(
+            *nodes.shape[:-1], self._parts, nodes.shape[-1] // self._parts
         )
         # The base first, then one tree after the other, as XGBoost does: another order rounds
         # differently.
         scores[..., 0] += self._base
-        total = np.add.accumulate(scores, axis=-1)[..., -1]
-        predictions = _apply_transform(total if self._parts > 1 else total[..., 0], self._transform)
+        margins = np.add.accumulate(scores, axis=-1)[..., -1]
+        predictions = _apply_transform(
+            margins if self._parts > 1 else margins[..., 0], self._transform
+        )
         return np.asarray(predictions, dtype=np.float64)
 
 
@@ -120,7 +122,7 @@ def _category_tables(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.u
 
 
 def expand_inputs(
-    matrix: Floats32, choices: list[tuple[int, npt.NDArray[np.uint8]]] | None = None
+    matrix: Floats32, category_tables: list[tuple[int, npt.NDArray[np.uint8]]] | None = None
 ) -> Floats32:
     """Expands an input matrix into the values that tree nodes compare with their thresholds.
 
@@ -130,30 +132,30 @@ def expand_inputs(
     """
     rows, columns = matrix.shape
     end = 2 * columns + 1
-    width = end + sum(table.shape[1] for _, table in choices or ())
+    width = end + sum(table.shape[1] for _, table in category_tables or ())
     values = np.empty((rows, width), dtype=np.float32)
-    high, low = values[:, :columns], values[:, columns : end - 1]
-    high[:] = low[:] = matrix
-    missing = np.isnan(matrix)
-    high[missing], low[missing] = _INF, -_INF
+    missing_as_high, missing_as_low = values[:, :columns], values[:, columns : end - 1]
+    missing_as_high[:] = missing_as_low[:] = matrix
+    is_missing = np.isnan(matrix)
+    missing_as_high[is_missing], missing_as_low[is_missing] = _INF, -_INF
     values[:, end - 1] = -_INF
-    for column, table in choices or ():
-        code = np.where(missing[:, column], len(table) - 1, matrix[:, column]).astype(np.int64)
-        values[:, end : end + table.shape[1]] = table[code]
+    for column, table in category_tables or ():
+        codes = np.where(is_missing[:, column], len(table) - 1, matrix[:, column]).astype(np.int64)
+        values[:, end : end + table.shape[1]] = table[codes]
         end += table.shape[1]
     return values
 
 
-def _apply_transform(total: Floats32, name: str) -> Floats32:
+def _apply_transform(margins: Floats32, name: str) -> Floats32:
     if name == "logistic":
-        return _logistic(total)
+        return _logistic(margins)
     if name == "softmax":
-        exps = np.exp(total - total.max(axis=-1, keepdims=True))
+        exps = np.exp(margins - margins.max(axis=-1, keepdims=True))
         return np.asarray(exps / exps.sum(axis=-1, keepdims=True), dtype=np.float32)
-    return np.exp(total) if name == "exp" else total
+    return np.exp(margins) if name == "exp" else margins
 
 
-def _logistic(total: Floats32) -> Floats32:
+def _logistic(margins: Floats32) -> Floats32:
     """Computes the sigmoid with the same rounding as ONNX Runtime."""
-    probability = _ONE / (_ONE + np.exp((-abs(total)).astype(np.float64)).astype(np.float32))
-    return abs((total < 0) - probability)
+    probability = _ONE / (_ONE + np.exp((-abs(margins)).astype(np.float64)).astype(np.float32))
+    return abs((margins < 0) - probability)

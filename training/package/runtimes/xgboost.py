@@ -46,12 +46,12 @@ def convert_booster(
     booster.feature_names = booster.feature_types = None
     if orjson.loads(booster.save_config())["learner"]["objective"]["name"] == "multi:softmax":
         booster.set_param({"objective": "multi:softprob"})
-    best = booster.attr("best_iteration")
-    if rounds is None and best is not None:
-        rounds = int(best) + 1
+    best_iteration = booster.attr("best_iteration")
+    if rounds is None and best_iteration is not None:
+        rounds = int(best_iteration) + 1
     if rounds:
         booster = booster[:rounds]
-    elif best is not None:
+    elif best_iteration is not None:
         booster.set_attr(best_iteration=None)
     learner = read_ubjson(bytes(booster.save_raw("ubj")))["learner"]
     is_reordered = list(classes) not in ([], [1], [*range(max(len(classes), 2))])
@@ -71,14 +71,16 @@ def read_transform(path: Path) -> str:
     )
 
 
-def compute_contributions(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
+def compute_contributions(
+    path: Path, matrix: Matrix, category_sizes: Sequence[int]
+) -> Floats | None:
     """Returns SHAP values of shape (rows, outputs, inputs + 1), with the base value last.
 
     The values sum to the raw margin. Returns None if XGBoost cannot compute them, e.g. for
     multi-output trees.
     """
     booster = xgboost.Booster({"nthread": 1}, model_file=path)
-    types = ["c" if size else "q" for size in categories]
+    types = ["c" if size else "q" for size in category_sizes]
     rows = xgboost.DMatrix(matrix, feature_types=types, enable_categorical=True, nthread=1)
     try:
         values = booster.predict(rows, pred_contribs=True, validate_features=False)
@@ -87,10 +89,10 @@ def compute_contributions(path: Path, matrix: Matrix, categories: Sequence[int])
     return np.asarray(values, dtype=np.float64).reshape(len(matrix), -1, matrix.shape[1] + 1)
 
 
-def read_gains(path: Path, inputs: int) -> Floats:
+def read_gains(path: Path, input_count: int) -> Floats:
     """Returns each input's total split gain, or zeros for a linear model."""
     booster = xgboost.Booster({"nthread": 1}, model_file=path)
-    gains = np.zeros(inputs)
+    gains = np.zeros(input_count)
     if orjson.loads(booster.save_config())["learner"]["gradient_booster"]["name"] == "gblinear":
         return gains
     for name, gain in booster.get_score(importance_type="total_gain").items():

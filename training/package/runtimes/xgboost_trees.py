@@ -33,10 +33,10 @@ OBJECTIVE_TRANSFORMS = {
 """The transform that converts the trees' sum to a score, by objective."""
 
 
-def parse_forest(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
+def parse_forest(model: Mapping[str, Any], category_sizes: Sequence[int]) -> Forest:
     """Converts a validated model to a Forest.
 
-    ``categories`` holds each column's category count, 0 for numbers. Raises DamagedData if the
+    ``category_sizes`` holds each column's category count, 0 for numbers. Raises DamagedData if the
     model is not a plain tree ensemble.
     """
     learner = model["learner"]
@@ -50,7 +50,7 @@ def parse_forest(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     left, right = (_concat_field(trees, f"{side}_children", np.int64) for side in ("left", "right"))
     is_leaf = left == LEAF
     values = _concat_field(trees, "split_conditions", np.float32)
-    parts = np.asarray(booster["model"]["tree_info"], dtype=np.int64)
+    output_indexes = np.asarray(booster["model"]["tree_info"], dtype=np.int64)
     return Forest(
         left=np.where(is_leaf, LEAF, left + offset),
         right=np.where(is_leaf, LEAF, right + offset),
@@ -58,10 +58,10 @@ def parse_forest(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
         split=values,
         missing_left=_concat_field(trees, "default_left", np.bool_),
         score=values,
-        roots=starts[np.argsort(parts, kind="stable")],
+        roots=starts[np.argsort(output_indexes, kind="stable")],
         base=_compute_intercepts(learner["learner_model_param"], transform),
         transform=transform,
-        choices=_categorical_splits(trees, starts, categories),
+        choices=_categorical_splits(trees, starts, category_sizes),
     )
 
 
@@ -72,23 +72,23 @@ def _concat_field(trees: Sequence[Mapping[str, Any]], name: str, dtype: type) ->
 def _compute_intercepts(parameters: Mapping[str, str], transform: str) -> Floats32:
     """Returns each output's intercept by inverting the transform on XGBoost's base score."""
     score = orjson.loads(parameters["base_score"])
-    base = np.asarray(score if isinstance(score, list) else [score], dtype=np.float64)
-    parts = max(int(parameters["num_class"]), int(parameters.get("num_target", 1)), 1)
+    base_scores = np.asarray(score if isinstance(score, list) else [score], dtype=np.float64)
+    output_count = max(int(parameters["num_class"]), int(parameters.get("num_target", 1)), 1)
     if transform == "logistic":
-        base = np.log(base / (1 - base))
+        base_scores = np.log(base_scores / (1 - base_scores))
     elif transform == "exp":
-        base = np.log(base)
-    return np.broadcast_to(base, parts).astype(np.float32)
+        base_scores = np.log(base_scores)
+    return np.broadcast_to(base_scores, output_count).astype(np.float32)
 
 
 def _categorical_splits(
     trees: Sequence[Mapping[str, Any]], starts: Ints, sizes: Sequence[int]
 ) -> dict[int, Bools]:
     """Returns a mask of the category codes sent to the right child, per categorical split."""
-    choices = {}
+    masks_by_node = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):
-        lists = (tree[f"categories_{part}"] for part in ("nodes", "segments", "sizes"))
-        for node, offset, count in zip(*(map(int, part) for part in lists), strict=True):
+        category_fields = (tree[f"categories_{part}"] for part in ("nodes", "segments", "sizes"))
+        for node, offset, count in zip(*(map(int, part) for part in category_fields), strict=True):
             size = sizes[int(tree["split_indices"][node])]
             codes = np.asarray(tree["categories"][offset : offset + count], dtype=np.int64)
             if codes.max(initial=0) >= size:
@@ -96,5 +96,5 @@ def _categorical_splits(
             goes_right = np.zeros(size + 1, dtype=np.bool_)
             goes_right[codes] = True
             goes_right[-1] = not tree["default_left"][node]
-            choices[start + node] = goes_right
-    return choices
+            masks_by_node[start + node] = goes_right
+    return masks_by_node

@@ -13,8 +13,8 @@ from tondo.training.package.structure.booster import check_booster
 from tondo.training.package.structure.ubjson import read_ubjson
 
 
-def check_structure(kind: str, path: Path, columns: int) -> None:
-    """Validates a runtime's model file for a matrix with ``columns`` inputs.
+def check_structure(kind: str, path: Path, column_count: int) -> None:
+    """Validates a runtime's model file for a matrix with ``column_count`` inputs.
 
     Raises DamagedData if the file has a cycle, an out-of-range index, or a declared size larger
     than the file. The library may still reject a file that passes.
@@ -23,11 +23,11 @@ def check_structure(kind: str, path: Path, columns: int) -> None:
         if kind == "onnx":
             from tondo.training.package.structure.onnx import check_onnx
 
-            check_onnx(path.read_bytes(), columns)
+            check_onnx(path.read_bytes(), column_count)
         elif kind == "lightgbm":
             from tondo.training.package.runtimes.lightgbm_trees import check_lightgbm
 
-            check_lightgbm(path.read_bytes(), columns)
+            check_lightgbm(path.read_bytes(), column_count)
         elif kind == "python":
             from tondo.training.package.own_code.archive import read_metadata
 
@@ -35,13 +35,13 @@ def check_structure(kind: str, path: Path, columns: int) -> None:
         elif kind == "torch":
             from tondo.training.package.structure.tensors import check_tensors
 
-            check_tensors(path, columns)
+            check_tensors(path, column_count)
         elif kind == "trees":
             from tondo.training.package.structure.trees import check_trees
 
-            check_trees(path, columns)
+            check_trees(path, column_count)
         else:
-            check_booster(read_booster(path), columns)
+            check_booster(read_booster(path), column_count)
     except (KeyError, TypeError, ValueError, IndexError, OverflowError) as error:
         problem = f"{error} is missing" if isinstance(error, KeyError) else reason(error)
         raise DamagedData(f"{path.name} is not a complete {kind} model: {problem}") from error

@@ -27,23 +27,23 @@ _NO_PARENT = 2**31 - 1
 """The sentinel parent index of a root node."""
 
 
-def check_booster(model: Mapping[str, Any], columns: int) -> None:
-    """Raises DamagedData unless the model is a valid booster with ``columns`` inputs."""
+def check_booster(model: Mapping[str, Any], column_count: int) -> None:
+    """Raises DamagedData unless the model is a valid booster with ``column_count`` inputs."""
     learner = model["learner"]
-    output_count = _validate_learner(learner["learner_model_param"], columns)
+    output_count = _validate_learner(learner["learner_model_param"], column_count)
     booster = learner["gradient_booster"]
     if booster["name"] == "gblinear":
-        _check_equal("weights", len(booster["model"]["weights"]), (columns + 1) * output_count)
+        _check_equal("weights", len(booster["model"]["weights"]), (column_count + 1) * output_count)
         return
     if booster["name"] == "dart":
         weights, booster = booster["weight_drop"], booster["gbtree"]
         _check_equal("weight_drop", len(weights), len(booster["model"]["trees"]))
-    _check_trees(booster["model"], columns, output_count)
+    _check_trees(booster["model"], column_count, output_count)
 
 
-def _validate_learner(learner: Mapping[str, Any], columns: int) -> int:
+def _validate_learner(learner: Mapping[str, Any], column_count: int) -> int:
     """Validates the learner parameters and returns the number of scores per row."""
-    _check_equal("num_feature", int(learner["num_feature"]), columns)
+    _check_equal("num_feature", int(learner["num_feature"]), column_count)
     if not _SCORES.fullmatch(learner["base_score"]):
         raise DamagedData("the model's base_score is not a number")
     output_count = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
@@ -52,7 +52,7 @@ def _validate_learner(learner: Mapping[str, Any], columns: int) -> int:
     return output_count
 
 
-def _check_trees(model: Mapping[str, Any], columns: int, output_count: int) -> None:
+def _check_trees(model: Mapping[str, Any], column_count: int, output_count: int) -> None:
     trees = model["trees"]
     _check_equal("num_trees", int(model["gbtree_model_param"]["num_trees"]), len(trees))
     _check_equal("tree_info", len(model["tree_info"]), len(trees))
@@ -60,19 +60,25 @@ def _check_trees(model: Mapping[str, Any], columns: int, output_count: int) -> N
         raise DamagedData(
             f"the model has {output_count} scores per row, but only {len(trees)} trees"
         )
-    part = _read_ints(model, "tree_info")
-    if part.size and not 0 <= part.min() <= part.max() < output_count:
+    output_indexes = _read_ints(model, "tree_info")
+    if output_indexes.size and not 0 <= output_indexes.min() <= output_indexes.max() < output_count:
         raise DamagedData("a tree belongs to a class that does not exist")
-    rounds = _read_ints(model, "iteration_indptr") if "iteration_indptr" in model else np.zeros(0)
-    if rounds.size and (rounds[0] != 0 or rounds[-1] != len(trees) or (np.diff(rounds) < 0).any()):
+    round_offsets = (
+        _read_ints(model, "iteration_indptr") if "iteration_indptr" in model else np.zeros(0)
+    )
+    if round_offsets.size and (
+        round_offsets[0] != 0
+        or round_offsets[-1] != len(trees)
+        or (np.diff(round_offsets) < 0).any()
+    ):
         raise DamagedData("the model's boosting rounds do not match its trees")
     if trees:
-        _check_nodes(trees, columns)
+        _check_nodes(trees, column_count)
 
 
-def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
+def _check_nodes(trees: Sequence[Mapping[str, Any]], column_count: int) -> None:
     for tree in trees:
-        _check_sizes(tree, columns)
+        _check_sizes(tree, column_count)
     sizes = np.array([len(tree["left_children"]) for tree in trees])
     roots = np.cumsum(sizes) - sizes
     offset = np.repeat(roots, sizes)
@@ -82,12 +88,13 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
         for name in ("left_children", "right_children", "parents", "split_indices")
     )
     left, right = _global_indexes(left, offset, ends), _global_indexes(right, offset, ends)
-    deleted = sum(int(tree["tree_param"]["num_deleted"]) for tree in trees)
-    _check_equal("num_nodes", count_reachable(left, right, roots) + deleted, len(left))
-    check_splits(left, column, columns)
-    inner = np.flatnonzero(left != LEAF)
+    deleted_count = sum(int(tree["tree_param"]["num_deleted"]) for tree in trees)
+    _check_equal("num_nodes", count_reachable(left, right, roots) + deleted_count, len(left))
+    check_splits(left, column, column_count)
+    split_nodes = np.flatnonzero(left != LEAF)
     if (parents[roots] != _NO_PARENT).any() or any(
-        (parents[children[inner]] + offset[inner] != inner).any() for children in (left, right)
+        (parents[children[split_nodes]] + offset[split_nodes] != split_nodes).any()
+        for children in (left, right)
     ):
         raise DamagedData("a tree node has the wrong parent")
 
@@ -100,18 +107,18 @@ def _global_indexes(children: Ints, start: Ints, end: Ints) -> Ints:
     return indexes
 
 
-def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
+def _check_sizes(tree: Mapping[str, Any], column_count: int) -> None:
     parameters = tree["tree_param"]
-    nodes = int(parameters["num_nodes"])
-    _check_equal("a tree's num_feature", int(parameters["num_feature"]), columns)
-    if nodes < 1 or int(parameters.get("size_leaf_vector", 1)) > 1:
+    node_count = int(parameters["num_nodes"])
+    _check_equal("a tree's num_feature", int(parameters["num_feature"]), column_count)
+    if node_count < 1 or int(parameters.get("size_leaf_vector", 1)) > 1:
         raise DamagedData(
             "a tree is empty or has several scores per leaf",
             "If it was fitted with multi_strategy='multi_output_tree', save the estimator with "
             "joblib. Otherwise save it again.",
         )
     for name in _NODE_FIELDS:
-        _check_equal(name, len(tree[name]), nodes)
+        _check_equal(name, len(tree[name]), node_count)
     # There is a list of categories for each categorical split.
     node, start, size = (
         _read_ints(tree, f"categories_{part}") for part in ("nodes", "segments", "sizes")

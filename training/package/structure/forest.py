@@ -21,20 +21,22 @@ def count_reachable(left: Ints, right: Ints, roots: Ints) -> int:
             raise DamagedData("a tree node has a child that does not exist")
     if ((left == LEAF) != (right == LEAF)).any():
         raise DamagedData("a tree node has only one child")
-    seen = np.zeros(len(left), dtype=bool)
+    is_visited = np.zeros(len(left), dtype=bool)
     level = roots
     while level.size:
-        if seen[level].any() or len(np.unique(level)) < len(level):
+        if is_visited[level].any() or len(np.unique(level)) < len(level):
             raise DamagedData("the model's trees have a cycle or share a node")
-        seen[level] = True
-        inner = level[left[level] != LEAF]
-        level = np.concatenate([left[inner], right[inner]])
-    return int(seen.sum())
+        is_visited[level] = True
+        split_nodes = level[left[level] != LEAF]
+        level = np.concatenate([left[split_nodes], right[split_nodes]])
+    return int(is_visited.sum())
 
 
-def check_splits(left: Ints, column: Ints, columns: int) -> None:
+def check_splits(left: Ints, split_columns: Ints, column_count: int) -> None:
     """Raises DamagedData if a split's column index is out of range."""
-    indexes = column[left != LEAF]
-    if indexes.size and not (indexes.min() >= 0 and indexes.max() < columns):
-        invalid = int(indexes.max() if indexes.max() >= columns else indexes.min())
-        raise DamagedData(f"a tree splits on column {invalid}, but the model has {columns} columns")
+    indexes = split_columns[left != LEAF]
+    if indexes.size and not (indexes.min() >= 0 and indexes.max() < column_count):
+        invalid_index = int(indexes.max() if indexes.max() >= column_count else indexes.min())
+        raise DamagedData(
+            f"a tree splits on column {invalid_index}, but the model has {column_count} columns"
+        )

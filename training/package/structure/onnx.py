@@ -66,10 +66,10 @@ def _infer_widths(model: Any, columns: int) -> dict[str, int]:
     del model_copy.graph.value_info[:]  # do not trust the shapes that the file declares
     model_copy.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
     try:
-        inferred = onnx.shape_inference.infer_shapes(model_copy, data_prop=True)
+        inferred_model = onnx.shape_inference.infer_shapes(model_copy, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
         raise DamagedData(f"shape inference failed: {reason(error)}") from error
-    values = (*inferred.graph.input, *inferred.graph.value_info)
+    values = (*inferred_model.graph.input, *inferred_model.graph.value_info)
     shapes = ((info.name, info.type.tensor_type.shape.dim) for info in values)
     return {
         name: dims[1].dim_value for name, dims in shapes if len(dims) == 2 and dims[1].dim_value
@@ -93,8 +93,8 @@ def _check_input(graph: Any, columns: int) -> None:
 
 def _tensors(graph: Any) -> Iterator[Any]:
     yield from graph.initializer
-    for sparse in graph.sparse_initializer:
-        raise DamagedData(f"tensor {sparse.values.name!r} is sparse, which is not supported")
+    for sparse_tensor in graph.sparse_initializer:
+        raise DamagedData(f"tensor {sparse_tensor.values.name!r} is sparse, which is not supported")
     for node in graph.node:
         for attribute in node.attribute:
             if attribute.HasField("sparse_tensor") or attribute.sparse_tensors:
@@ -128,47 +128,50 @@ def _check_node(node: Any, columns: int) -> None:
             f"operator {node.op_type} is not allowed",
             "Export the model without it, or import a scikit-learn model as a joblib file.",
         )
-    values = {attribute.name: attribute for attribute in node.attribute}
-    if any(value.HasField("g") or value.graphs for value in values.values()):
+    attributes = {attribute.name: attribute for attribute in node.attribute}
+    if any(value.HasField("g") or value.graphs for value in attributes.values()):
         raise DamagedData(f"{node.op_type} has a subgraph, which is not supported")
     if node.op_type.startswith("TreeEnsemble"):
-        _check_ensemble(values, columns)
+        _check_ensemble(attributes, columns)
 
 
-def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
+def _check_ensemble(attributes: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData if the trees have cycles, unreachable nodes or unknown columns."""
-    tree, node_ids = (
-        _int_attribute(values, "nodes_treeids"),
-        _int_attribute(values, "nodes_nodeids"),
+    tree_ids, node_ids = (
+        _int_attribute(attributes, "nodes_treeids"),
+        _int_attribute(attributes, "nodes_nodeids"),
     )
-    modes = np.array(values["nodes_modes"].strings)
+    modes = np.array(attributes["nodes_modes"].strings)
     names = ("nodes_truenodeids", "nodes_falsenodeids", "nodes_featureids")
-    true_ids, false_ids, column = (_int_attribute(values, name) for name in names)
-    if len({len(part) for part in (tree, node_ids, modes, true_ids, false_ids, column)}) != 1:
+    true_ids, false_ids, split_columns = (_int_attribute(attributes, name) for name in names)
+    if (
+        len({len(part) for part in (tree_ids, node_ids, modes, true_ids, false_ids, split_columns)})
+        != 1
+    ):
         raise DamagedData("the tree ensemble's node attributes differ in length")
-    keys = tree * _ID_LIMIT + node_ids
+    keys = tree_ids * _ID_LIMIT + node_ids
     if len(np.unique(keys)) != len(keys):
         raise DamagedData("the model's trees have duplicate nodes")
     left, right = (
-        np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree * _ID_LIMIT + child))
-        for child in (true_ids, false_ids)
+        np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree_ids * _ID_LIMIT + child_ids))
+        for child_ids in (true_ids, false_ids)
     )
-    roots = np.flatnonzero(np.append(True, np.diff(tree) != 0)) if len(tree) else tree
+    roots = np.flatnonzero(np.append(True, np.diff(tree_ids) != 0)) if len(tree_ids) else tree_ids
     if count_reachable(left, right, roots) != len(left):
         raise DamagedData("the model's trees have unreachable nodes")
-    check_splits(left, column, columns)
+    check_splits(left, split_columns, columns)
 
 
 def _find_indexes(keys: Ints, targets: Ints) -> Ints:
     """Returns each target's index in ``keys``, or ``len(keys)`` if it is not found."""
     order = np.argsort(keys)
-    nearest = np.minimum(np.searchsorted(keys, targets, sorter=order), len(keys) - 1)
-    return np.where(keys[order[nearest]] == targets, order[nearest], len(keys))
+    positions = np.minimum(np.searchsorted(keys, targets, sorter=order), len(keys) - 1)
+    return np.where(keys[order[positions]] == targets, order[positions], len(keys))
 
 
-def _int_attribute(values: Mapping[str, Any], name: str) -> Ints:
+def _int_attribute(attributes: Mapping[str, Any], name: str) -> Ints:
     """Reads an attribute with one integer per node. Raises DamagedData if one is out of range."""
-    array = np.array(values[name].ints, dtype=np.int64)
+    array = np.array(attributes[name].ints, dtype=np.int64)
     if array.size and not 0 <= array.min() <= array.max() < _ID_LIMIT:
         raise DamagedData(f"values of attribute {name} are out of range")
     return array

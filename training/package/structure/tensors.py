@@ -59,5 +59,7 @@ def extract_submodule(path: Path, name: str, architecture: Architecture) -> byte
     """Extracts a submodule as a standalone safetensors file."""
     prefix = f"{name}."
     tensors = load_file(path).items()
-    inner = {key.removeprefix(prefix): value for key, value in tensors if key.startswith(prefix)}
-    return save(inner, architecture.metadata())
+    submodule_tensors = {
+        key.removeprefix(prefix): value for key, value in tensors if key.startswith(prefix)
+    }
+    return save(submodule_tensors, architecture.metadata())

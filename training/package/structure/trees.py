@@ -25,22 +25,22 @@ def check_trees(path: Path, columns: int) -> None:
     except SafetensorError as error:
         raise DamagedData(f"the file is truncated or not a safetensors file: {error}") from error
     column, left, split, score = (arrays[name] for name in _NODE_FIELDS)
-    roots, depth, transform, *parts = arrays["about"].tolist()
+    tree_count, depth, transform, *output_counts = arrays["about"].tolist()
     values = _validate_category_tables(arrays, columns)
-    if not 0 <= transform < len(TRANSFORMS) or roots % len(arrays["base"]):
+    if not 0 <= transform < len(TRANSFORMS) or tree_count % len(arrays["base"]):
         raise DamagedData("the tree header does not match the model's output count")
-    if parts not in ([], [len(arrays["base"])]):
+    if output_counts not in ([], [len(arrays["base"])]):
         raise DamagedData("the tree header does not match the model's output count")
     if any(array.shape != left.shape or array.ndim != 1 for array in (column, split, score)):
         raise DamagedData("the tree node arrays differ in length")
     is_leaf = left == np.arange(len(left))
     left_children = np.where(is_leaf, LEAF, left).astype(np.int64)
     right_children = np.where(is_leaf, LEAF, left_children + 1)
-    if not 0 < roots <= len(left):
+    if not 0 < tree_count <= len(left):
         raise DamagedData("the tree count must be between 1 and the node count")
-    if count_reachable(left_children, right_children, np.arange(roots)) != len(left):
+    if count_reachable(left_children, right_children, np.arange(tree_count)) != len(left):
         raise DamagedData("the model's trees have unreachable nodes")
-    if _depth(left_children, roots) != depth:
+    if _depth(left_children, tree_count) != depth:
         raise DamagedData("the model's trees do not have the declared depth")
     check_splits(left_children, column, values)
     if (column[~is_leaf] == 2 * columns).any():
@@ -60,9 +60,12 @@ def _validate_category_tables(arrays: dict[str, npt.NDArray[Any]], columns: int)
     return width
 
 
-def _depth(left_children: Ints, roots: int) -> int:
+def _depth(left_children: Ints, tree_count: int) -> int:
     """Returns the maximum tree depth. The trees must be acyclic."""
-    level, depth = np.arange(roots), 0
-    while (inner := level[left_children[level] != LEAF]).size:
-        level, depth = np.concatenate([left_children[inner], left_children[inner] + 1]), depth + 1
+    level, depth = np.arange(tree_count), 0
+    while (split_nodes := level[left_children[level] != LEAF]).size:
+        level, depth = (
+            np.concatenate([left_children[split_nodes], left_children[split_nodes] + 1]),
+            depth + 1,
+        )
     return depth

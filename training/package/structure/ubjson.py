@@ -20,10 +20,10 @@ def read_ubjson(content: bytes) -> Any:
 
     Raises DamagedData if the content is truncated, invalid or nested too deeply.
     """
-    reader = _UbjsonParser(content)
-    value = reader.value(reader.marker(), 0)
-    if reader.left:
-        raise DamagedData(f"{reader.left} unexpected bytes follow the end of the model")
+    parser = _UbjsonParser(content)
+    value = parser.value(parser.marker(), 0)
+    if parser.left:
+        raise DamagedData(f"{parser.left} unexpected bytes follow the end of the model")
     return value
 
 
@@ -61,8 +61,8 @@ class _UbjsonParser:
         return self._content[self._offset - size : self._offset]
 
     def _read_number(self, marker: bytes) -> Any:
-        code = f">{_NUMBERS[marker]}"
-        return struct.unpack(code, self._take(struct.calcsize(code)))[0]
+        struct_format = f">{_NUMBERS[marker]}"
+        return struct.unpack(struct_format, self._take(struct.calcsize(struct_format)))[0]
 
     def _read_size(self) -> int:
         marker = self.marker()

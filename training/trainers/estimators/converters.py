@@ -55,8 +55,8 @@ def _patch_histogram_converter() -> None:
     add_node = tree_ensemble.add_node
 
     def wrapper(*args: Any, nodes_missing_value_tracks_true: Any = 0, **kwargs: Any) -> None:
-        missing = int(nodes_missing_value_tracks_true or 0)
-        add_node(*args, nodes_missing_value_tracks_true=missing, **kwargs)
+        missing_flag = int(nodes_missing_value_tracks_true or 0)
+        add_node(*args, nodes_missing_value_tracks_true=missing_flag, **kwargs)
 
     tree_ensemble.add_node = wrapper
 
@@ -70,7 +70,7 @@ def route_missing_values(model: Any, estimator: Any) -> None:
     nodes = [node for node in model.graph.node if node.op_type.startswith("TreeEnsemble")]
     if len(nodes) != 1 or not all(hasattr(member, "tree_") for member in members):
         return
-    values = {attribute.name: attribute.ints for attribute in nodes[0].attribute}
+    attributes = {attribute.name: attribute.ints for attribute in nodes[0].attribute}
     goes_left = [member.tree_.missing_go_to_left.tolist() for member in members]
-    ids = zip(values["nodes_treeids"], values["nodes_nodeids"], strict=True)
-    values["nodes_missing_value_tracks_true"][:] = [goes_left[tree][node] for tree, node in ids]
+    ids = zip(attributes["nodes_treeids"], attributes["nodes_nodeids"], strict=True)
+    attributes["nodes_missing_value_tracks_true"][:] = [goes_left[tree][node] for tree, node in ids]

@@ -45,8 +45,8 @@ def _is_installed(name: str) -> bool:
     file = getattr(sys.modules.get(name), "__file__", None)
     if file is None or name == "__main__":
         return name in sys.stdlib_module_names
-    is_standard = Path(file).is_relative_to(sysconfig.get_path("stdlib"))
-    return is_standard or not {"site-packages", "dist-packages", CODE}.isdisjoint(Path(file).parts)
+    is_stdlib = Path(file).is_relative_to(sysconfig.get_path("stdlib"))
+    return is_stdlib or not {"site-packages", "dist-packages", CODE}.isdisjoint(Path(file).parts)
 
 
 def _project_modules(names: Sequence[str]) -> list[ModuleType]:

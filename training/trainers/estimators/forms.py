@@ -38,7 +38,7 @@ class InputForms:
 
 
 def infer_input_forms(
-    readers: Sequence[InputStep],
+    steps: Sequence[InputStep],
     columns: Sequence[MatrixColumn],
     rows: FamilyRows,
     signature: Mapping[str, str],
@@ -47,30 +47,35 @@ def infer_input_forms(
 
     ``signature`` maps column names to MLflow types, if MLflow saved the estimator.
     """
-    by_name = {column.name: column for column in columns}
-    categories_by_name, converted, forms, remarks = encoder_categories(readers), [], {}, list[str]()
+    columns_by_name = {column.name: column for column in columns}
+    categories_by_name, converted_columns, forms, remarks = (
+        encoder_categories(steps),
+        [],
+        {},
+        list[str](),
+    )
     pandas_categories = dict(
-        pair for reader in readers for pair in _pandas_categories(reader, by_name, rows)
+        pair for step in steps for pair in _pandas_categories(step, columns_by_name, rows)
     )
     form: Form | None
-    for name, column in by_name.items():
-        column_readers = [reader for reader in readers if name in reader.names]
+    for name, column in columns_by_name.items():
+        column_steps = [step for step in steps if name in step.names]
         if name in pandas_categories:
             column = as_categories(column, pandas_categories[name], rows)
             form = _categorical_form(
                 "category", column, pandas_categories[name]
-            ) | _category_options(column_readers, name)
+            ) | _category_options(column_steps, name)
             remarks.append(unknown_categories_warning(column, form["texts"], rows))
         elif name in categories_by_name:
             column, form = _convert_encoder_input(
-                column, categories_by_name[name], column_readers, rows
+                column, categories_by_name[name], column_steps, rows
             )
             if (
                 categories_by_name[name].dtype != np.float32
             ):  # float32 categories match only after rounding
                 categories = (form or {}).get("texts", categories_by_name[name].tolist())
                 remarks.append(unknown_categories_warning(column, categories, rows))
-            if len({each is None for each in categories_by_name[name] if _is_missing(each)}) > 1:
+            if len({value is None for value in categories_by_name[name] if _is_missing(value)}) > 1:
                 remarks.append(
                     f"the model distinguishes None from NaN in {name}; missing values are passed "
                     "as NaN"
@@ -78,53 +83,59 @@ def infer_input_forms(
         else:
             if signature.get(name) in ("integer", "long", "float", "double"):
                 column = as_numbers(column, rows)
-            elif signature.get(name) == "string" and not all(map(_reads_numbers, column_readers)):
+            elif signature.get(name) == "string" and not all(map(_reads_numbers, column_steps)):
                 column = as_texts(column, rows)
-            column, form = _convert_plain_input(column, column_readers, rows)
+            column, form = _convert_plain_input(column, column_steps, rows)
             if name in signature and rows.dtype(column) in NUMERIC:
                 dtype = "int" if column.conversion else rows.dtype(column)  # codes as text
-                form = _signature_form(signature[name], dtype, column_readers) or form
+                form = _signature_form(signature[name], dtype, column_steps) or form
             if form and form["dtype"] == "int64":
                 column = as_type(column, "int64", rows)
-        converted.append(column)
+        converted_columns.append(column)
         if form:
             forms[name] = form
-    return InputForms(tuple(converted), forms, [*filter(None, remarks)])
+    return InputForms(tuple(converted_columns), forms, [*filter(None, remarks)])
 
 
-def encoder_categories(readers: Sequence[InputStep]) -> dict[str, Any]:
+def encoder_categories(steps: Sequence[InputStep]) -> dict[str, Any]:
     """Returns each column's encoder categories, including None or NaN if seen in training."""
-    by_column: dict[str, Any] = {}
-    for reader in readers:
-        for name, categories in _step_categories(reader):
-            if name in by_column:
-                new = [each for each in categories.tolist() if each not in by_column[name].tolist()]
-                categories = np.append(by_column[name], np.array(new, categories.dtype))
+    values_by_column: dict[str, Any] = {}
+    for step in steps:
+        for name, categories in _step_categories(step):
+            if name in values_by_column:
+                new_values = [
+                    value
+                    for value in categories.tolist()
+                    if value not in values_by_column[name].tolist()
+                ]
+                categories = np.append(
+                    values_by_column[name], np.array(new_values, categories.dtype)
+                )
             if name is not None:
-                by_column[name] = categories
-    return by_column
+                values_by_column[name] = categories
+    return values_by_column
 
 
-def special_values(readers: Sequence[InputStep]) -> dict[str, list[Any]]:
+def special_values(input_steps: Sequence[InputStep]) -> dict[str, list[Any]]:
     """Returns each column's special values: categories and missing-value markers."""
     values = defaultdict[str, list[Any]](list)
-    for name, categories in encoder_categories(readers).items():
-        values[name] += [each for each in categories.tolist() if not _is_missing(each)]
-    for reader in readers:
+    for name, categories in encoder_categories(input_steps).items():
+        values[name] += [value for value in categories.tolist() if not _is_missing(value)]
+    for input_step in input_steps:
         for attribute in ("missing", "missing_values"):
-            marker = getattr(reader.step, attribute, None)
+            marker = getattr(input_step.step, attribute, None)
             if isinstance(marker, str | int | float) and marker == marker:
-                for name in filter(None, reader.names):
+                for name in filter(None, input_step.names):
                     values[name].append(marker)
     return values
 
 
-def split_thresholds(readers: Sequence[InputStep]) -> dict[str, list[float]]:
+def split_thresholds(steps: Sequence[InputStep]) -> dict[str, list[float]]:
     """Returns the tree split thresholds, keyed by column name."""
     thresholds = defaultdict(list)
-    for reader in readers:
-        for index, threshold in _tree_splits(reader):
-            if name := _input_name(reader, index):
+    for step in steps:
+        for index, threshold in _tree_splits(step):
+            if name := _input_name(step, index):
                 thresholds[name].append(threshold)
     return thresholds
 
@@ -154,26 +165,32 @@ def _catboost_levels(loss: str) -> list[float]:
     name, _, parameters = loss.partition(":")
     if name not in ("MAE", "MultiQuantile", "Quantile"):
         return []
-    alpha = re.search(r"alpha=([^;]+)", parameters)
-    return [float(level) for level in alpha[1].split(",")] if alpha else [0.5]
+    alpha_match = re.search(r"alpha=([^;]+)", parameters)
+    return [float(level) for level in alpha_match[1].split(",")] if alpha_match else [0.5]
 
 
-def _tree_splits(reader: InputStep) -> Iterator[tuple[int, float]]:
-    step = reader.step
-    if reader.library == "lightgbm":
+def _tree_splits(input_step: InputStep) -> Iterator[tuple[int, float]]:
+    step = input_step.step
+    if input_step.library == "lightgbm":
         for index, values in lightgbm_files.split_thresholds(lightgbm_text(step)).items():
             yield from ((index, value) for value in values.tolist())
-    elif reader.library == "xgboost":
+    elif input_step.library == "xgboost":
         for tree in xgboost_files.trees_of(_xgboost_learner(step)).get("trees", ()):
-            splits = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
-            yield from _split_pairs(tree["split_indices"][splits], tree["split_conditions"][splits])
+            is_numeric_split = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
+            yield from _split_pairs(
+                tree["split_indices"][is_numeric_split], tree["split_conditions"][is_numeric_split]
+            )
     elif hasattr(step, "tree_"):
-        splits = step.tree_.feature >= 0
-        yield from _split_pairs(step.tree_.feature[splits], step.tree_.threshold[splits])
+        is_numeric_split = step.tree_.feature >= 0
+        yield from _split_pairs(
+            step.tree_.feature[is_numeric_split], step.tree_.threshold[is_numeric_split]
+        )
     elif getattr(step, "is_categorical_", True) is None:  # else it has reordered its inputs
         for tree in (tree for trees in getattr(step, "_predictors", ()) for tree in trees):
-            splits = tree.nodes[tree.nodes["is_leaf"] == 0]
-            yield from _split_pairs(splits["feature_idx"], splits["num_threshold"])
+            is_numeric_split = tree.nodes[tree.nodes["is_leaf"] == 0]
+            yield from _split_pairs(
+                is_numeric_split["feature_idx"], is_numeric_split["num_threshold"]
+            )
 
 
 def _split_pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
@@ -194,44 +211,46 @@ def _xgboost_learner(model: Any) -> Any:
     return read_ubjson(bytes(xgboost_booster(model).save_raw("ubj")))["learner"]
 
 
-def _input_name(reader: InputStep, index: int) -> str | None:
-    return reader.names[index] if index < len(reader.names) else None
+def _input_name(input_step: InputStep, index: int) -> str | None:
+    return input_step.names[index] if index < len(input_step.names) else None
 
 
-def _step_categories(reader: InputStep) -> Iterator[tuple[str | None, Any]]:
-    step = reader.step
-    if reader.library != "sklearn":
+def _step_categories(input_step: InputStep) -> Iterator[tuple[str | None, Any]]:
+    step = input_step.step
+    if input_step.library != "sklearn":
         return
-    indexes: Any = range(len(reader.names))
+    indexes: Any = range(len(input_step.names))
     if getattr(step, "is_categorical_", None) is not None:  # histogram boosting has its own encoder
         indexes = np.flatnonzero(step.is_categorical_).tolist()
         step = step._preprocessor.named_transformers_["encoder"]
     for index, categories in zip(indexes, getattr(step, "categories_", ()), strict=False):
-        yield _input_name(reader, index), categories
+        yield _input_name(input_step, index), categories
 
 
 def _pandas_categories(
-    reader: InputStep, columns: Mapping[str, MatrixColumn], rows: FamilyRows
+    input_step: InputStep, columns: Mapping[str, MatrixColumn], rows: FamilyRows
 ) -> Iterator[tuple[str, list[Any]]]:
     """Yields each pandas categorical column seen by XGBoost or LightGBM, with its categories."""
 
-    def column(index: int) -> MatrixColumn | None:
-        return columns.get(_input_name(reader, index) or "")
+    def get_column(index: int) -> MatrixColumn | None:
+        return columns.get(_input_name(input_step, index) or "")
 
     def distinct_values(index: int) -> list[Any]:
-        input_column = column(index)
+        input_column = get_column(index)
         return [] if input_column is None else rows.distinct(input_column)
 
-    stored: Mapping[int, list[Any]] = {}
-    if reader.library == "lightgbm":
-        text = lightgbm_text(reader.step)
+    categories_by_index: Mapping[int, list[Any]] = {}
+    if input_step.library == "lightgbm":
+        text = lightgbm_text(input_step.step)
         count = len(lightgbm_files.field(text, "feature_names"))
-        stored = lightgbm_files.stored_categories(text, [*map(column, range(count))], rows)
-    elif reader.library == "xgboost":
-        learner = _xgboost_learner(reader.step)
-        stored = xgboost_files.stored_categories(learner, distinct_values)
-        for index in xgboost_files.category_splits(learner) - stored.keys():
-            if (name := _input_name(reader, index)) and learner.get("feature_names"):
+        categories_by_index = lightgbm_files.stored_categories(
+            text, [*map(get_column, range(count))], rows
+        )
+    elif input_step.library == "xgboost":
+        learner = _xgboost_learner(input_step.step)
+        categories_by_index = xgboost_files.stored_categories(learner, distinct_values)
+        for index in xgboost_files.category_splits(learner) - categories_by_index.keys():
+            if (name := _input_name(input_step, index)) and learner.get("feature_names"):
                 raise BadInput(
                     f"the model treats column {name} as categorical, but does not store the "
                     "category names",
@@ -239,19 +258,21 @@ def _pandas_categories(
                     "names.",
                 )
     return (
-        (name, values) for index, values in stored.items() if (name := _input_name(reader, index))
+        (name, values)
+        for index, values in categories_by_index.items()
+        if (name := _input_name(input_step, index))
     )
 
 
-def _category_options(readers: Sequence[InputStep], name: str) -> Form:
+def _category_options(input_steps: Sequence[InputStep], name: str) -> Form:
     """Returns the ``ordered`` flag and category dtype that a booster expects for a column."""
     options: Form = {"ordered": False, "category_dtype": None}
-    for reader in readers:
-        if reader.library == "lightgbm":  # it splits ordered categories as numbers
-            ranges = lightgbm_files.field(lightgbm_text(reader.step), "feature_infos")
-            options["ordered"] = ranges[reader.names.index(name)].startswith("[")
-        elif reader.library == "xgboost":
-            learner, index = _xgboost_learner(reader.step), reader.names.index(name)
+    for input_step in input_steps:
+        if input_step.library == "lightgbm":  # it splits ordered categories as numbers
+            ranges = lightgbm_files.field(lightgbm_text(input_step.step), "feature_infos")
+            options["ordered"] = ranges[input_step.names.index(name)].startswith("[")
+        elif input_step.library == "xgboost":
+            learner, index = _xgboost_learner(input_step.step), input_step.names.index(name)
             options["category_dtype"] = xgboost_files.category_dtype(learner, index)
     return options
 
@@ -261,57 +282,62 @@ def _categorical_form(dtype: str, column: MatrixColumn, categories: Sequence[Any
 
 
 def _convert_encoder_input(
-    column: MatrixColumn, categories: Any, readers: Sequence[InputStep], rows: FamilyRows
+    column: MatrixColumn, categories: Any, steps: Sequence[InputStep], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
     """Converts an encoder's input column. Encoders compare types as well as values."""
     values = categories.tolist()
-    non_null = [each for each in values if not _is_missing(each)]
-    has_nan = any(each != each for each in values)
-    is_none = _imputes_none(readers) or (None in values and not has_nan)
-    if any(isinstance(each, str) for each in non_null) or (
-        rows.dtype(column) == TEXT and not non_null
+    non_null_values = [value for value in values if not _is_missing(value)]
+    has_nan = any(value != value for value in values)
+    missing_as_none = _imputes_none(steps) or (None in values and not has_nan)
+    if any(isinstance(value, str) for value in non_null_values) or (
+        rows.dtype(column) == TEXT and not non_null_values
     ):
-        non_null = [each for each in non_null if isinstance(each, str)]
+        non_null_values = [value for value in non_null_values if isinstance(value, str)]
         if rows.dtype(column) == TEXT:
-            return column, {"dtype": "object", "none": is_none}
-        column = as_categories(column, non_null, rows)
-        return column, {**_categorical_form("object", column, non_null), "none": is_none}
+            return column, {"dtype": "object", "none": missing_as_none}
+        column = as_categories(column, non_null_values, rows)
+        return column, {
+            **_categorical_form("object", column, non_null_values),
+            "none": missing_as_none,
+        }
     column = as_numbers(column, rows)
-    integers = {each for each in non_null if isinstance(each, int)}
+    integers = {value for value in non_null_values if isinstance(value, int)}
     if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these IDs apart
         raise BadInput(
             f"the model's integer categories for {column.name} exceed float64 precision",
             "Fit the encoder on these IDs as strings.",
         )
     if categories.dtype == object:
-        return column, {"dtype": "object", "none": is_none}
+        return column, {"dtype": "object", "none": missing_as_none}
     return column, {"dtype": "float32"} if categories.dtype == np.float32 else None
 
 
 def _convert_plain_input(
-    column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
+    column: MatrixColumn, input_steps: Sequence[InputStep], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
     """Converts a non-categorical column to the type that the estimator expects."""
     dtype = rows.dtype(column)
-    if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
+    if dtype == TEXT and input_steps and all(map(_reads_numbers, input_steps)):
         return as_numbers(column, rows), None
     if dtype == TEXT:
-        is_none = _imputes_none(readers) or _passes_none_downstream(column, readers, rows)
-        return column, {"dtype": "object", "none": True} if is_none else None
-    if dtype not in NUMERIC or not any(reader.runs_user_code for reader in readers):
+        missing_as_none = _imputes_none(input_steps) or _passes_none_downstream(
+            column, input_steps, rows
+        )
+        return column, {"dtype": "object", "none": True} if missing_as_none else None
+    if dtype not in NUMERIC or not any(input_step.runs_user_code for input_step in input_steps):
         return column, None
     # pandas reads integers and bools as such unless some are missing.
-    is_imputed = any(hasattr(reader.step, "statistics_") for reader in readers)
+    is_imputed = any(hasattr(input_step.step, "statistics_") for input_step in input_steps)
     if dtype == "float" or rows.values(column).null_count or (is_imputed and dtype == "bool"):
         return column, None
     return column, {"dtype": "int64" if dtype == "int" else "bool"}
 
 
-def _signature_form(kind: str, dtype: str, readers: Sequence[InputStep]) -> Form | None:
+def _signature_form(kind: str, dtype: str, steps: Sequence[InputStep]) -> Form | None:
     """Maps MLflow type ``kind`` to an input type. Returns None if a cast is needless or lossy."""
     if kind == "float":
         return {"dtype": "float32"}
-    if not any(reader.runs_user_code for reader in readers):
+    if not any(step.runs_user_code for step in steps):
         return None
     if kind == "double":
         return {"dtype": "float64"}
@@ -320,27 +346,31 @@ def _signature_form(kind: str, dtype: str, readers: Sequence[InputStep]) -> Form
     return {"dtype": "bool"} if kind == "boolean" and dtype == "bool" else None
 
 
-def _reads_numbers(reader: InputStep) -> bool:
+def _reads_numbers(input_step: InputStep) -> bool:
     """Whether a step was fitted on numeric input or only forwards its input to other steps."""
-    step = reader.step
+    step = input_step.step
     if hasattr(step, "statistics_"):
         return bool(step.statistics_.dtype != object)
     is_vectorizer = hasattr(step, "build_analyzer") or type(step).__name__ == "FeatureHasher"
-    return not (reader.runs_user_code or is_vectorizer)
+    return not (input_step.runs_user_code or is_vectorizer)
 
 
 def _passes_none_downstream(
-    column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
+    column: MatrixColumn, steps: Sequence[InputStep], rows: FamilyRows
 ) -> bool:
     """Whether a step after custom code was fitted on None or "None" in this column."""
-    downstream = [reader for reader in downstream_readers(readers) if column.name in reader.names]
-    texts = {str(each) for each in encoder_categories(downstream).get(column.name, ())}
-    is_category = "None" in texts and "nan" not in texts and "None" not in rows.distinct(column)
-    return is_category or _imputes_none(downstream)
+    later_steps = [step for step in downstream_readers(steps) if column.name in step.names]
+    categories = {str(value) for value in encoder_categories(later_steps).get(column.name, ())}
+    is_category = (
+        "None" in categories and "nan" not in categories and "None" not in rows.distinct(column)
+    )
+    return is_category or _imputes_none(later_steps)
 
 
-def _imputes_none(readers: Sequence[InputStep]) -> bool:
-    return any(getattr(reader.step, "missing_values", np.nan) is None for reader in readers)
+def _imputes_none(input_steps: Sequence[InputStep]) -> bool:
+    return any(
+        getattr(input_step.step, "missing_values", np.nan) is None for input_step in input_steps
+    )
 
 
 def _is_missing(value: Any) -> bool:

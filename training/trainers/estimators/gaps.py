@@ -29,20 +29,22 @@ _SAMPLE_ROWS = 1_000
 
 
 def required_medians(
-    dataset: Dataset, reference: ReferenceEstimator, codes: Container[str]
+    dataset: Dataset, reference: ReferenceEstimator, code_columns: Container[str]
 ) -> dict[str, float]:
     """Returns training medians for the numeric columns in which the estimator rejects NaN.
 
-    For columns in ``codes``, the median is always an observed value.
+    For columns in ``code_columns``, the median is always an observed value.
     """
-    train = FamilyRows(dataset.plan, dataset.train.table)
+    train_rows = FamilyRows(dataset.plan, dataset.train.table)
     medians = {
-        column.name: _median(as_floats(train.values(column)), is_code=column.name in codes)
+        column.name: _median(
+            as_floats(train_rows.values(column)), is_code=column.name in code_columns
+        )
         for column in dataset.inputs
-        if train.dtype(column) in NUMERIC
+        if train_rows.dtype(column) in NUMERIC
     }
     # Use the most complete row, because a missing string can also make the estimator fail.
-    rows = frame_of_values(dataset.plan, dataset.inputs, train.table.slice(0, _SAMPLE_ROWS))
+    rows = frame_of_values(dataset.plan, dataset.inputs, train_rows.table.slice(0, _SAMPLE_ROWS))
     base_row = rows.iloc[[int(rows.isna().sum(axis=1).argmin())]].copy()
     for name, median in medians.items():
         base_row[name] = median
@@ -62,17 +64,19 @@ def required_medians(
 
 def _median(values: Floats, *, is_code: bool) -> float:
     """Returns the median, ignoring NaN, or 0 if all values are NaN."""
-    observed = values[~np.isnan(values)]
-    if not observed.size:
+    valid_values = values[~np.isnan(values)]
+    if not valid_values.size:
         return 0.0
-    return float(np.quantile(observed, 0.5, method="lower") if is_code else np.median(observed))
+    return float(
+        np.quantile(valid_values, 0.5, method="lower") if is_code else np.median(valid_values)
+    )
 
 
 def impute_missing(dataset: Dataset, values: dict[str, float]) -> Dataset:
     """Returns the dataset with missing values replaced by ``values``, keyed by column name."""
     types = output_types(dataset.plan)
 
-    def fill(column: MatrixColumn) -> MatrixColumn:
+    def impute_column(column: MatrixColumn) -> MatrixColumn:
         if column.name not in values:
             return column
         value = values[column.name]
@@ -82,11 +86,16 @@ def impute_missing(dataset: Dataset, values: dict[str, float]) -> Dataset:
         return replace(column, expr=expr.fill_null(value >= 0.5 if dtype == "bool" else value))
 
     # An imported estimator may have its own names for the inputs.
-    columns = [fill(column) if _is_input(column, dataset) else column for column in dataset.columns]
+    columns = [
+        impute_column(column) if _is_input(column, dataset) else column
+        for column in dataset.columns
+    ]
     prepare = compile_table(dataset.plan, columns)
-    imputed = dataset.reading(columns, lambda part: prepare(part.table))
-    return replace(imputed, inputs=tuple(fill(column) for column in dataset.inputs))
+    imputed_dataset = dataset.reading(columns, lambda split: prepare(split.table))
+    return replace(
+        imputed_dataset, inputs=tuple(impute_column(column) for column in dataset.inputs)
+    )
 
 
 def _is_input(column: MatrixColumn, dataset: Dataset) -> bool:
-    return any(each.name == column.name and each.expr is column.expr for each in dataset.inputs)
+    return any(other.name == column.name and other.expr is column.expr for other in dataset.inputs)

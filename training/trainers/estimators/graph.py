@@ -47,12 +47,12 @@ class OnnxGraph:
 
 
 def pipeline_to_graph(
-    pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
+    pipeline: Any, frame: Any, vocabularies: Mapping[str, Sequence[str]], cast_frame: FrameConverter
 ) -> OnnxGraph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
-    ``frame`` holds sample rows, and ``texts`` maps each string column to its known values. Raises
-    NotConvertible.
+    ``frame`` holds sample rows, and ``vocabularies`` maps each string column to its known values.
+    Raises NotConvertible.
     """
     from sklearn.compose import ColumnTransformer
     from sklearn.pipeline import Pipeline
@@ -60,29 +60,29 @@ def pipeline_to_graph(
     steps = [step for _, step in pipeline.steps] if isinstance(pipeline, Pipeline) else []
     if len(steps) < 2 or not isinstance(steps[0], ColumnTransformer):
         names = list(pipeline.feature_names_in_)
-        if any(name in texts for name in names):
+        if any(name in vocabularies for name in names):
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
         model = convert_to_onnx(_strip_feature_names(pipeline), len(names))
         return OnnxGraph(model.SerializeToString(), dict.fromkeys(names))
-    parts = [*_transformer_parts(steps[0], frame, texts, cast_frame)]
+    parts = [*_transformer_parts(steps[0], frame, vocabularies, cast_frame)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
     builder = _GraphBuilder(len(positions))
     for part in parts:
         builder.add(part, [positions[name] for name in part.names])
     body = convert_to_onnx(Pipeline(pipeline.steps[1:]), builder.width)
-    return OnnxGraph(builder.joined(body), {name: texts.get(name) for name in columns})
+    return OnnxGraph(builder.joined(body), {name: vocabularies.get(name) for name in columns})
 
 
-def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int]]:
+def text_steps(pipeline: Any, text_columns: Container[str]) -> dict[str, tuple[Any, int]]:
     """Returns the transformers that become lookup tables, with their input column counts."""
     first_step = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
     all_names, steps = list(getattr(first_step, "feature_names_in_", ())), {}
-    for name, transformer, selected in (
+    for name, transformer, selector in (
         getattr(first_step, "transformers_", ()) if all_names else ()
     ):
-        names = selected_names(selected, all_names)
-        if any(each in texts for each in names):
+        names = selected_names(selector, all_names)
+        if any(column in text_columns for column in names):
             steps[name] = transformer, len(names)
     return steps
 
@@ -91,9 +91,9 @@ def _strip_feature_names(estimator: Any) -> Any:
     """Returns a copy of a booster without feature names, which the converter cannot handle."""
     if not hasattr(estimator, "get_booster"):
         return estimator
-    copy = deepcopy(estimator)
-    copy.get_booster().feature_names = None
-    return copy
+    estimator_copy = deepcopy(estimator)
+    estimator_copy.get_booster().feature_names = None
+    return estimator_copy
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -110,20 +110,25 @@ class _TransformerPart:
 
 
 def _transformer_parts(
-    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
+    column_transformer: Any,
+    frame: Any,
+    vocabularies: Mapping[str, Sequence[str]],
+    cast_frame: FrameConverter,
 ) -> Iterator[_TransformerPart]:
-    weights = columns.transformer_weights or {}
-    for name, transformer, selected in columns.transformers_:
-        names = selected_names(selected, list(columns.feature_names_in_))
+    weights = column_transformer.transformer_weights or {}
+    for name, transformer, selector in column_transformer.transformers_:
+        names = selected_names(selector, list(column_transformer.feature_names_in_))
         if not names or (isinstance(transformer, str) and transformer == "drop"):
             continue
         if name in weights:
             raise NotConvertible(f"{name} has a weight")
-        text_columns = [each for each in names if each in texts]
+        text_columns = [column for column in names if column in vocabularies]
         if text_columns and len(text_columns) < len(names):
             raise NotConvertible(f"{name} reads numbers together with texts")
         if text_columns:
-            tables = _lookup_tables(name, transformer, selected, frame, texts, names, cast_frame)
+            tables = _lookup_tables(
+                name, transformer, selector, frame, vocabularies, names, cast_frame
+            )
             yield _TransformerPart(names, transformer, tables[0].shape[1], tables)
         elif isinstance(transformer, str):  # passthrough
             yield _TransformerPart(names, None, len(names))
@@ -135,9 +140,9 @@ def _transformer_parts(
 def _lookup_tables(
     name: str,
     transformer: Any,
-    selected: Any,
+    column_selector: Any,
     frame: Any,
-    texts: Mapping[str, Sequence[str]],
+    vocabularies: Mapping[str, Sequence[str]],
     names: Sequence[str],
     cast_frame: FrameConverter,
 ) -> list[Floats]:
@@ -147,33 +152,33 @@ def _lookup_tables(
     """
     if isinstance(transformer, str):
         raise NotConvertible(f"{name} passes texts on")
-    selector: Any = selected if isinstance(selected, str) else list(names)
+    selector: Any = column_selector if isinstance(column_selector, str) else list(names)
     base_row, tables = frame[list(names)].iloc[:1], list[Floats]()
     for column in names:
-        probes = _unseen_variants(texts[column])
-        values = [*probes, *texts[column], OTHER, np.nan]
+        probes = _unseen_variants(vocabularies[column])
+        values = [*probes, *vocabularies[column], OTHER, np.nan]
         rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
             tables.append(_to_dense(transformer.transform(cast_frame(rows)[selector])))
         except (ValueError, TypeError) as error:
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
-        unseen, tables[-1] = np.split(tables[-1], [len(probes)])
+        unseen_outputs, tables[-1] = np.split(tables[-1], [len(probes)])
         if not np.array_equal(
-            unseen, np.broadcast_to(tables[-1][-2], unseen.shape), equal_nan=True
+            unseen_outputs, np.broadcast_to(tables[-1][-2], unseen_outputs.shape), equal_nan=True
         ):
             raise NotConvertible(f"{name} reads the words of texts, or cleans them")
     masks = [np.any(table != table[0], axis=0) for table in tables]
     if np.sum(masks, axis=0).max(initial=0) > 1:
         raise NotConvertible(f"{name} combines several texts")
-    constant = ~np.any(masks, axis=0)
-    masks[0] = masks[0] | constant
+    is_constant = ~np.any(masks, axis=0)
+    masks[0] = masks[0] | is_constant
     return [np.where(mask, table, 0.0) for table, mask in zip(tables, masks, strict=True)]
 
 
-def _unseen_variants(texts: Sequence[str]) -> list[str]:
+def _unseen_variants(categories: Sequence[str]) -> list[str]:
     """Returns variants of the known strings, to detect steps that normalize or tokenize text."""
-    vocabulary, sample = {*texts}, texts[:: max(1, len(texts) // _PROBE_STRINGS)]
+    vocabulary, sample = {*categories}, categories[:: max(1, len(categories) // _PROBE_STRINGS)]
     variants = [f"{a} {b}" for a, b in pairwise(sample)]
     for text in sample:
         variants += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
@@ -219,8 +224,8 @@ class _GraphBuilder:
         if type(transformer).__name__ == "SimpleImputer" and not transformer.add_indicator:
             fill_values = transformer.statistics_.astype(np.float64)
             if not np.isnan(fill_values).any() and np.isnan(transformer.missing_values):
-                missing = self._add_node("IsNaN", values)
-                return self._add_node("Where", missing, self._add_constant(fill_values), values)
+                is_missing = self._add_node("IsNaN", values)
+                return self._add_node("Where", is_missing, self._add_constant(fill_values), values)
         model = convert_to_onnx(transformer, transformer.n_features_in_, is_exact=True)
         model = compose.add_prefix(model, f"part{len(self._graphs)}_")
         self._graphs.append(model.graph)
@@ -231,12 +236,12 @@ class _GraphBuilder:
     def joined(self, body: Any) -> bytes:
         """Returns the serialized model, with the transformers' outputs feeding into ``body``."""
         body = compose.add_prefix(body, "body_")
-        joined = [
+        concat_nodes = [
             helper.make_node("Concat", self._outputs, ["joined"], axis=1),
             helper.make_node("Cast", ["joined"], [body.graph.input[0].name], to=TensorProto.FLOAT),
         ]
         matrix = helper.make_tensor_value_info(_MATRIX, TensorProto.FLOAT, [None, self._columns])
-        nodes = [*self._nodes, *(n for graph in self._graphs for n in graph.node), *joined]
+        nodes = [*self._nodes, *(n for graph in self._graphs for n in graph.node), *concat_nodes]
         graph = helper.make_graph(
             _topological_sort([*nodes, *body.graph.node], _MATRIX),
             "pipeline",
@@ -260,8 +265,8 @@ class _GraphBuilder:
             code = self._add_node(
                 "Gather", _MATRIX, self._add_constant(np.array(position, np.int64)), axis=1
             )
-            missing = self._add_constant(np.array(len(table) - 1, np.float32))
-            filled_code = self._add_node("Where", self._add_node("IsNaN", code), missing, code)
+            missing_code = self._add_constant(np.array(len(table) - 1, np.float32))
+            filled_code = self._add_node("Where", self._add_node("IsNaN", code), missing_code, code)
             index = self._add_node("Cast", filled_code, to=TensorProto.INT64)
             rows = self._add_constant(table)
             lookups.append(self._add_node("Gather", rows, index, axis=0))
@@ -281,7 +286,7 @@ class _GraphBuilder:
         return name
 
 
-def convert_to_onnx(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
+def convert_to_onnx(estimator: Any, column_count: int, *, is_exact: bool = False) -> Any:
     """Converts a numeric estimator to ONNX, with float64 inputs if ``is_exact``, else float32.
 
     Raises NotConvertible.
@@ -297,7 +302,7 @@ def convert_to_onnx(estimator: Any, columns: int, *, is_exact: bool = False) -> 
     register_boosters()
     final_step = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
     options = {"zipmap": False} if hasattr(final_step, "predict_proba") else None
-    input_types = [("X", (DoubleTensorType if is_exact else FloatTensorType)([None, columns]))]
+    input_types = [("X", (DoubleTensorType if is_exact else FloatTensorType)([None, column_count]))]
     try:
         model = to_onnx(estimator, initial_types=input_types, options=options, target_opset=OPSET)
     except Exception as error:  # each converter raises different errors
@@ -308,15 +313,17 @@ def convert_to_onnx(estimator: Any, columns: int, *, is_exact: bool = False) -> 
     return model
 
 
-def _topological_sort(nodes: Sequence[Any], matrix: str) -> list[Any]:
+def _topological_sort(nodes: Sequence[Any], input_name: str) -> list[Any]:
     """Sorts nodes topologically."""
     outputs = {name for node in nodes for name in node.output}
-    available, pending, ordered = {matrix}, list(nodes), list[Any]()
-    while pending:
-        ready = [
-            n for n in pending if all(each in available or each not in outputs for each in n.input)
+    defined_names, pending_nodes, sorted_nodes = {input_name}, list(nodes), list[Any]()
+    while pending_nodes:
+        ready_nodes = [
+            n
+            for n in pending_nodes
+            if all(source in defined_names or source not in outputs for source in n.input)
         ]
-        available.update(name for node in ready for name in node.output)
-        ordered += ready
-        pending = [node for node in pending if node not in ready]
-    return ordered
+        defined_names.update(name for node in ready_nodes for name in node.output)
+        sorted_nodes += ready_nodes
+        pending_nodes = [node for node in pending_nodes if node not in ready_nodes]
+    return sorted_nodes

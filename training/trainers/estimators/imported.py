@@ -75,39 +75,47 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
         settings = estimator.params if is_booster else vars(estimator)
         check_objective(settings.get("objective"), dataset.answer)
     classes = _estimator_classes(estimator, dataset, is_booster=is_booster)
-    match = match_classes(classes, dataset.answer, options.classes)
-    readers = find_input_steps(estimator, names or [column.name for column in dataset.inputs])
+    class_match = match_classes(classes, dataset.answer, options.classes)
+    input_steps = find_input_steps(estimator, names or [column.name for column in dataset.inputs])
     dtype = "object" if is_array else "float64"
-    usage = EstimatorUsage(bool(names), match.indexes if match else None, readers, dtype=dtype)
+    usage = EstimatorUsage(
+        bool(names), class_match.indexes if class_match else None, input_steps, dtype=dtype
+    )
     to_native = partial(_to_native_model, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
         forms = infer_input_forms(
-            readers, dataset.inputs, family_rows(dataset), options.logged.types
+            input_steps, dataset.inputs, family_rows(dataset), options.logged.types
         )
         dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
         usage = replace(usage, forms=forms.by_name)
     if (is_array or not names) and not options.logged.columns:
         remarks.append(position_warning(dataset.plan, dataset.inputs))
     is_native = library in ("lightgbm", "xgboost")
-    fitted = convert_estimator(estimator, dataset, usage, to_native if is_native else None)
-    assert fitted.expected is not None
-    if names and fitted.framework == "python":
-        _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
+    fitted_model = convert_estimator(estimator, dataset, usage, to_native if is_native else None)
+    assert fitted_model.expected is not None
+    if names and fitted_model.framework == "python":
+        _check_integers(
+            estimator, replace(dataset, inputs=fitted_model.columns), usage, options.logged
+        )
         if next(find_custom_code(estimator), None) is not None:
-            encoded = {name for name, form in usage.forms.items() if "texts" in form}
-            encoded.update(encoder_categories(readers))
+            encoded_columns = {name for name, form in usage.forms.items() if "texts" in form}
+            encoded_columns.update(encoder_categories(input_steps))
             reference = _reference_estimator(estimator, usage)
-            remarks += input_format_remarks(reference, dataset, fitted.columns, encoded)
-    remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
+            remarks += input_format_remarks(
+                reference, dataset, fitted_model.columns, encoded_columns
+            )
+    remarks.append(
+        confirm_match(class_match, dataset.answer, fitted_model.expected, dataset.validate.label)
+    )
     if not options.logged.outputs:  # signature outputs are matched later
         remarks.append(outputs_remark((), dataset.answer))
     if not levels:
         remarks.append(levels_warning(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
         remarks.append(f"--fill {options.fill} has no effect: it applies only to ONNX files")
-    remarks = [remark for remark in remarks if remark not in fitted.remark]
-    return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
+    remarks = [remark for remark in remarks if remark not in fitted_model.remark]
+    return replace(fitted_model, remark="; ".join(filter(None, [fitted_model.remark, *remarks])))
 
 
 def _check_method(method: str, dataset: Dataset) -> None:
@@ -126,16 +134,18 @@ def _check_integers(
 ) -> None:
     """Raises BadInput if passing floats for MLflow integer columns changes the predictions."""
     rows = dataset.frame("validate")
-    integers = [name for name in rows if mlflow_settings.types.get(name) in ("integer", "long")]
-    floats = [name for name in integers if name not in usage.forms and rows[name].dtype.kind == "f"]
-    rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
-    if not floats or rows.empty:
+    int_columns = [name for name in rows if mlflow_settings.types.get(name) in ("integer", "long")]
+    float_columns = [
+        name for name in int_columns if name not in usage.forms and rows[name].dtype.kind == "f"
+    ]
+    rows = rows[(rows[float_columns] % 1 == 0).all(axis=1)].reset_index(drop=True)
+    if not float_columns or rows.empty:
         return
     reference = _reference_estimator(estimator, usage)
-    expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
-    if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
+    expected_scores = reference.answers(rows.astype(dict.fromkeys(float_columns, "int64")))
+    if difference(expected_scores, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
-            f"the model's signature declares {', '.join(floats)} as integers, and its "
+            f"the model's signature declares {', '.join(float_columns)} as integers, and its "
             "predictions change when the family passes floats",
             "Declare these features as integers, or use doubles in the MLflow signature.",
         )
@@ -177,15 +187,15 @@ def _select_numeric(dataset: Dataset, count: int | None) -> Dataset:
 
 def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
     prepare = compile_table(dataset.plan, columns)
-    return dataset.reading(columns, lambda part: prepare(part.table))
+    return dataset.reading(columns, lambda split: prepare(split.table))
 
 
 def _expects_object_array(estimator: Any, dataset: Dataset) -> bool:
     """Whether the estimator was fitted on an unnamed array of all columns, including strings."""
     names = [column.name for column in dataset.columns]
     categories = encoder_categories(find_input_steps(estimator, names)).values()
-    has_texts = any(isinstance(each, str) for values in categories for each in values)
-    return has_texts and _input_count(estimator) == len(names)
+    has_strings = any(isinstance(value, str) for values in categories for value in values)
+    return has_strings and _input_count(estimator) == len(names)
 
 
 def _input_count(estimator: Any) -> int | None:
@@ -210,12 +220,12 @@ def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) ->
         return list(range(max(2, estimator.num_model_per_iteration())))
     check_probabilities(estimator)
     classes = getattr(estimator, "classes_", ())
-    if any(np.ndim(each) for each in classes):
+    if any(np.ndim(label) for label in classes):
         raise BadInput(
             "the model predicts several labels, but the family defines only one",
             "Wrap the model in a custom class that returns one label (see custom_model).",
         )
-    return [each.item() if isinstance(each, np.generic) else each for each in classes]
+    return [label.item() if isinstance(label, np.generic) else label for label in classes]
 
 
 def _to_native_model(
@@ -236,6 +246,6 @@ def _to_native_model(
         return import_native_model(file, dataset, options, classes=classes, load=load_in_process)
 
 
-def load_in_process(file: Path, expected: ImportSpec) -> ExternalModel:
+def load_in_process(file: Path, spec: ImportSpec) -> ExternalModel:
     """Loads and checks a model file in this process, which must already be a child process."""
-    return ExternalModel(KINDS[file.suffix], verify_model_file(file, expected))
+    return ExternalModel(KINDS[file.suffix], verify_model_file(file, spec))

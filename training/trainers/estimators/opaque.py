@@ -24,9 +24,9 @@ _TRUSTS_PROBES = ContextVar("trusts_probes", default=False)
 
 
 @contextmanager
-def trust_probes(is_trusting: bool) -> Iterator[None]:
+def trust_probes(is_enabled: bool) -> Iterator[None]:
     """Temporarily allows converting custom code, to reproduce versions from earlier releases."""
-    token = _TRUSTS_PROBES.set(is_trusting)
+    token = _TRUSTS_PROBES.set(is_enabled)
     try:
         yield
     finally:
@@ -44,38 +44,38 @@ def conversion_blocker(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]
     if (code := next(find_custom_code(estimator), None)) is not None:
         name = getattr(code, "__name__", type(code).__name__)
         return f"it runs custom code ({name}), which cannot be converted"
-    for name, (transformer, columns) in text_steps.items():
-        if not _is_lookup(transformer, columns):
+    for name, (transformer, column_count) in text_steps.items():
+        if not _is_lookup(transformer, column_count):
             return f"{name} does more with texts than encode each one"
     return ""
 
 
 def find_custom_code(estimator: Any) -> Iterator[Any]:
     """Yields an estimator's custom functions, transformers and models."""
-    pending, seen = [estimator], dict[int, Any]()
-    while pending:
-        value = pending.pop()
-        if isinstance(value, str | int | float | type) or id(value) in seen:
+    stack, visited_by_id = [estimator], dict[int, Any]()
+    while stack:
+        value = stack.pop()
+        if isinstance(value, str | int | float | type) or id(value) in visited_by_id:
             continue
-        seen[id(value)] = value
+        visited_by_id[id(value)] = value
         is_code = callable(value) or hasattr(value, "transform") or hasattr(value, "predict")
         package = str(getattr(value, "__module__", type(value).__module__)).partition(".")[0]
         if isinstance(value, Mapping):
-            pending += value.values()
+            stack += value.values()
         elif isinstance(value, list | tuple):
-            pending += value
+            stack += value
         elif isinstance(value, np.ndarray):
-            pending += value.ravel().tolist() if value.dtype == object else ()
+            stack += value.ravel().tolist() if value.dtype == object else ()
         elif package == "pandas" and not callable(value):  # data frames also have transform()
             continue
         elif is_code and package not in _LIBRARIES:
             yield value
         elif package in _LIBRARIES:
             attributes = getattr(value, "__dict__", {})
-            pending += [v for name, v in attributes.items() if name not in _FIT_ONLY_ATTRIBUTES]
+            stack += [v for name, v in attributes.items() if name not in _FIT_ONLY_ATTRIBUTES]
 
 
-def _is_lookup(transformer: Any, columns: int) -> bool:
+def _is_lookup(transformer: Any, column_count: int) -> bool:
     """Whether a transformer is equivalent to an independent category lookup per column."""
     is_encoded = False
     for step in _leaf_steps(transformer):
@@ -84,14 +84,14 @@ def _is_lookup(transformer: Any, columns: int) -> bool:
             is_encoded = True
         elif kind == "SimpleImputer" or (kind == "FunctionTransformer" and step.func is None):
             continue
-        elif not is_encoded or (columns > 1 and not kind.endswith("Scaler")):
+        elif not is_encoded or (column_count > 1 and not kind.endswith("Scaler")):
             return False
     return True
 
 
 def _leaf_steps(step: Any) -> Iterator[Any]:
     if hasattr(step, "steps"):
-        for _, inner in step.steps:
-            yield from _leaf_steps(inner)
+        for _, substep in step.steps:
+            yield from _leaf_steps(substep)
     elif step is not None and not isinstance(step, str):
         yield step

@@ -50,16 +50,21 @@ def import_pickle(
     """
     size = file.stat().st_size
     load_seconds = LOAD_SECONDS * (1 + size // 10**9)
-    memory = MAX_CHILD_BYTES + _MEMORY_FACTOR * (
+    memory_limit = MAX_CHILD_BYTES + _MEMORY_FACTOR * (
         size + sum(s.table.nbytes for s in dataset.splits().values())
     )
     with TemporaryDirectory(prefix="tondo-pickle-") as work_dir:
         folder = Path(work_dir)
         _save_value(folder / _ROWS, (dataset, options or ImportOptions()))
-        arguments = str(file.absolute()), work_dir, str(load_seconds), f"{memory / 1e9:.1f} GB"
+        arguments = (
+            str(file.absolute()),
+            work_dir,
+            str(load_seconds),
+            f"{memory_limit / 1e9:.1f} GB",
+        )
         try:
             report = ask_child(
-                f"{__name__}:convert", *arguments, timeout=CONVERSION_SECONDS, memory=memory
+                f"{__name__}:convert", *arguments, timeout=CONVERSION_SECONDS, memory=memory_limit
             )
         except StepTimedOut:
             message = f"{file.name} did not load within the time limit of {load_seconds} s"
@@ -74,11 +79,11 @@ def import_pickle(
             raise BadInput(failure.what, failure.hint)
         if not (folder / _MODEL).exists():
             raise BadInput(f"{file.name} terminated the process that was loading it", _DEFAULT_HINT)
-        fitted: FittedModel = _load_value(folder / _MODEL)
-        return fitted
+        fitted_model: FittedModel = _load_value(folder / _MODEL)
+        return fitted_model
 
 
-def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
+def convert(path: str, work_dir: str, load_seconds: str, memory_limit: str) -> bytes:
     """Converts a pickle in the child process and writes the model to ``work_dir``.
 
     Returns empty bytes on success, or an encoded ChildFailure.
@@ -93,17 +98,17 @@ def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
     except TondoError as error:
         return ChildFailure(error.what, error.hint or _DEFAULT_HINT).encode()
     except MemoryError:
-        message = f"{file.name} needs more memory than the limit of {memory}"
+        message = f"{file.name} needs more memory than the limit of {memory_limit}"
         return ChildFailure(message, "Import a smaller model. Nothing was registered.").encode()
     return b""
 
 
 def import_pickle_in_process(
-    file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
+    file: Path, dataset: Dataset, options: ImportOptions, timeout_s: int = 0
 ) -> FittedModel:
     """Loads and imports a pickle in the current process.
 
-    The process is killed if loading takes longer than ``seconds``. Pass 0 for no timeout.
+    The process is killed if loading takes longer than ``timeout_s``. Pass 0 for no timeout.
     """
     from tondo.training.trainers.estimators.imported import import_estimator, select_inputs
     from tondo.training.trainers.estimators.saved import import_mlflow_archive
@@ -112,23 +117,25 @@ def import_pickle_in_process(
         return import_mlflow_archive(file, dataset, select_inputs)
     if options.logged.has_code:
         sys.path.insert(0, str(file.with_name(CODE)))
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        estimator = _load_estimator(file, seconds)
-    fitted = import_estimator(estimator, dataset, options)
-    if options.logged.has_code and fitted.framework == "python":
+    with warnings.catch_warnings(record=True, action="always") as caught_warnings:
+        estimator = _load_estimator(file, timeout_s)
+    fitted_model = import_estimator(estimator, dataset, options)
+    if options.logged.has_code and fitted_model.framework == "python":
         modules = files_in(file.with_name(CODE))
-        fitted = replace(fitted, model=with_modules(fitted.model, CODE, modules))
-    versions = {getattr(each.message, "original_sklearn_version", "") for each in caught} - {""}
+        fitted_model = replace(fitted_model, model=with_modules(fitted_model.model, CODE, modules))
+    versions = {
+        getattr(warning.message, "original_sklearn_version", "") for warning in caught_warnings
+    } - {""}
     remarks = [
         f"the model was saved by scikit-learn {version} and may predict differently in this version"
         for version in sorted(versions)
     ]
-    return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
+    return replace(fitted_model, remark="; ".join(filter(None, [fitted_model.remark, *remarks])))
 
 
-def _load_estimator(file: Path, seconds: int) -> Any:
+def _load_estimator(file: Path, timeout_s: int) -> Any:
     """Loads a fitted estimator. On timeout, SIGALRM kills the process even inside native code."""
-    previous_alarm = signal.alarm(seconds)
+    previous_alarm = signal.alarm(timeout_s)
     try:
         estimator = _unpickle(file)
     except MemoryError:

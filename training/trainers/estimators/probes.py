@@ -43,56 +43,60 @@ class Probe:
 
 def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
     """Yields probes that vary one column at a time, then a probe that shuffles all columns."""
-    random = np.random.default_rng(0)
+    rng = np.random.default_rng(0)
 
-    def vary(name: str, values: Sequence[Any]) -> Any:
-        repeated = [*values] * max(1, _ROWS_PER_PROBE // len(values))
-        rows = frame.iloc[random.integers(0, len(frame), len(repeated))].reset_index(drop=True)
-        rows[name] = np.array(repeated, np.float64 if columns[name].dtype in NUMERIC else object)
+    def vary_column(name: str, values: Sequence[Any]) -> Any:
+        repeated_values = [*values] * max(1, _ROWS_PER_PROBE // len(values))
+        rows = frame.iloc[rng.integers(0, len(frame), len(repeated_values))].reset_index(drop=True)
+        rows[name] = np.array(
+            repeated_values, np.float64 if columns[name].dtype in NUMERIC else object
+        )
         return rows
 
     for name, column in columns.items():
         if not column.is_filled:
-            yield Probe(f"a missing {name}", vary(name, [np.nan]))
+            yield Probe(f"a missing {name}", vary_column(name, [np.nan]))
         if column.dtype == TEXT:
-            if categories := [each for each in column.known if isinstance(each, str)]:
-                yield Probe(f"the categories of {name}", vary(name, categories))
-            yield Probe(f"an unseen {name}", vary(name, [UNSEEN, ""]))
+            if categories := [value for value in column.known if isinstance(value, str)]:
+                yield Probe(f"the categories of {name}", vary_column(name, categories))
+            yield Probe(f"an unseen {name}", vary_column(name, [UNSEEN, ""]))
         elif column.dtype in NUMERIC:
             yield Probe(
-                f"other values of {name}", vary(name, _in_range_values(column, frame[name]))
+                f"other values of {name}", vary_column(name, _in_range_values(column, frame[name]))
             )
             if column.dtype != "bool":
                 yield Probe(
-                    f"extreme values of {name}", vary(name, _extreme_values(frame[name])), True
+                    f"extreme values of {name}",
+                    vary_column(name, _extreme_values(frame[name])),
+                    True,
                 )
-    mixed = frame.iloc[random.integers(0, len(frame), _MIXED_ROWS)].reset_index(drop=True)
+    mixed_rows = frame.iloc[rng.integers(0, len(frame), _MIXED_ROWS)].reset_index(drop=True)
     for name, column in columns.items():
-        values = mixed[name].iloc[random.permutation(_MIXED_ROWS)].reset_index(drop=True)
-        is_missing = random.random(_MIXED_ROWS) < (0 if column.is_filled else _MISSING_FRACTION)
-        mixed[name] = values.mask(is_missing)
-    yield Probe("rows with several missing values", mixed)
+        values = mixed_rows[name].iloc[rng.permutation(_MIXED_ROWS)].reset_index(drop=True)
+        is_missing = rng.random(_MIXED_ROWS) < (0 if column.is_filled else _MISSING_FRACTION)
+        mixed_rows[name] = values.mask(is_missing)
+    yield Probe("rows with several missing values", mixed_rows)
 
 
 def _in_range_values(column: ProbedColumn, values: Any) -> list[float]:
     """Returns in-range test values: known values, and values on both sides of each threshold."""
     if column.dtype == "bool":
         return [0.0, 1.0]
-    known_values = [float(each) for each in column.known if not isinstance(each, str)]
+    known_values = [float(value) for value in column.known if not isinstance(value, str)]
     if known_values:  # add values that the model has not seen
         known_values += [max(known_values) + 1, min(known_values) + 0.5]
     splits = np.unique(
-        [each for each in column.thresholds if 1 / _MAX_MAGNITUDE < abs(each) < _MAX_MAGNITUDE]
+        [value for value in column.thresholds if 1 / _MAX_MAGNITUDE < abs(value) < _MAX_MAGNITUDE]
     )
     splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _MAX_THRESHOLDS)).astype(int)]
     if column.dtype == "int":
         boundary_values = [np.floor(splits) + step for step in (-1, 0, 1)]
-        known_values = [each for each in known_values if each.is_integer()]
+        known_values = [value for value in known_values if value.is_integer()]
     else:
-        rounded = splits.astype(np.float32)
+        float32_splits = splits.astype(np.float32)
         boundary_values = [
             splits,
-            *(np.nextafter(rounded, np.float32(end)) for end in (-np.inf, np.inf)),
+            *(np.nextafter(float32_splits, np.float32(end)) for end in (-np.inf, np.inf)),
         ]
         boundary_values.append(_midpoints(values))
     return [*known_values, *np.concatenate(boundary_values).tolist(), *_bounds(values)]
@@ -121,6 +125,10 @@ def _extreme_values(values: Any) -> list[float]:
 
 
 def _bounds(values: Any) -> tuple[float, float]:
-    finite = np.asarray(values, np.float64)
-    finite = finite[np.isfinite(finite)]
-    return (float(finite.min()), float(finite.max())) if finite.size else (0.0, 0.0)
+    finite_values = np.asarray(values, np.float64)
+    finite_values = finite_values[np.isfinite(finite_values)]
+    return (
+        (float(finite_values.min()), float(finite_values.max()))
+        if finite_values.size
+        else (0.0, 0.0)
+    )

@@ -72,11 +72,11 @@ def _statsmodels_names(model: Any) -> list[str]:
 
 def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
     """Returns the columns that the estimator uses, often a subset of its training columns."""
-    inner = getattr(estimator, "best_estimator_", None) or next(
+    inner_estimator = getattr(estimator, "best_estimator_", None) or next(
         iter(_pipeline_steps(estimator)), None
     )
-    if inner is not None:
-        return used_names(inner, names)
+    if inner_estimator is not None:
+        return used_names(inner_estimator, names)
     if not hasattr(estimator, "transformers_"):
         return list(names)
     selectors = [
@@ -86,37 +86,37 @@ def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
     return [name for name in names if name in selection]
 
 
-def selected_names(selected: Any, all_names: Sequence[str]) -> list[str]:
+def selected_names(selector: Any, all_names: Sequence[str]) -> list[str]:
     """Resolves a column selector (names, indexes, a mask or a slice) to column names."""
-    return [all_names[index] for index in _selector_indexes(selected, all_names, len(all_names))]
+    return [all_names[index] for index in _selector_indexes(selector, all_names, len(all_names))]
 
 
 def find_input_steps(estimator: Any, names: Names) -> list[InputStep]:
     """Returns the steps that read any of the named columns, in pipeline order."""
-    readers: list[InputStep] = []
-    _visit(estimator, names, readers)
-    return readers
+    input_steps: list[InputStep] = []
+    _visit(estimator, names, input_steps)
+    return input_steps
 
 
-def downstream_readers(readers: Sequence[InputStep]) -> list[InputStep]:
+def downstream_readers(input_steps: Sequence[InputStep]) -> list[InputStep]:
     """Returns the steps downstream of custom code, which may have changed the column values.
 
     Custom code is assumed to preserve column names, or else column order.
     """
-    downstream: list[InputStep] = []
-    for reader in readers:
-        names: Names = reader.names
-        if reader.later_steps:
-            next_step = reader.later_steps[0]
+    later_steps: list[InputStep] = []
+    for input_step in input_steps:
+        names: Names = input_step.names
+        if input_step.later_steps:
+            next_step = input_step.later_steps[0]
             if step_inputs := input_names_of(next_step):
-                names = [name if name in reader.names else None for name in step_inputs]
+                names = [name if name in input_step.names else None for name in step_inputs]
             if getattr(next_step, "n_features_in_", len(names)) == len(names):
-                _visit_steps(reader.later_steps, names, downstream)
-    return [*downstream, *downstream_readers(downstream)] if downstream else []
+                _visit_steps(input_step.later_steps, names, later_steps)
+    return [*later_steps, *downstream_readers(later_steps)] if later_steps else []
 
 
-def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
-    """Appends every nested step that reads a raw column to ``readers``.
+def _visit(step: Any, names: Names, input_steps: list[InputStep]) -> Names:
+    """Appends every nested step that reads a raw column to ``input_steps``.
 
     Returns the names of the columns that ``step`` passes through to the next step.
     """
@@ -125,12 +125,12 @@ def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
     if step is None or _is_keyword(step, "passthrough"):
         return names
     if steps := _pipeline_steps(step):
-        return _visit_steps(steps, names, readers)
+        return _visit_steps(steps, names, input_steps)
     if hasattr(step, "transformers_"):
-        return [*_visit_columns(step, names, readers)]
-    readers.append(InputStep(step, names))
-    for inner in _inner_estimators(step):
-        _visit(inner, names, readers)
+        return [*_visit_columns(step, names, input_steps)]
+    input_steps.append(InputStep(step, names))
+    for inner_estimator in _inner_estimators(step):
+        _visit(inner_estimator, names, input_steps)
     kind = type(step).__name__
     if kind == "SimpleImputer":  # it drops the columns that were always empty
         values = step.statistics_
@@ -139,31 +139,33 @@ def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
     return names if kind == "FunctionTransformer" and step.func is None else []
 
 
-def _visit_steps(steps: Sequence[Any], names: Names, readers: list[InputStep]) -> Names:
+def _visit_steps(steps: Sequence[Any], names: Names, input_steps: list[InputStep]) -> Names:
     for index, step in enumerate(steps):
-        names = _visit(step, names, readers)
-        if readers and readers[-1].step is step and readers[-1].runs_user_code:
-            readers[-1] = replace(readers[-1], later_steps=steps[index + 1 :])
+        names = _visit(step, names, input_steps)
+        if input_steps and input_steps[-1].step is step and input_steps[-1].runs_user_code:
+            input_steps[-1] = replace(input_steps[-1], later_steps=steps[index + 1 :])
     return names
 
 
-def _visit_columns(columns: Any, names: Names, readers: list[InputStep]) -> Iterator[str | None]:
-    all_names = [str(name) for name in getattr(columns, "feature_names_in_", ())]
-    for label, step, selected in columns.transformers_:
-        indexes = _selector_indexes(selected, all_names, columns.n_features_in_)
-        outputs = _visit(step, [names[i] if i < len(names) else None for i in indexes], readers)
-        span = columns.output_indices_[label]
+def _visit_columns(
+    transformer: Any, names: Names, input_steps: list[InputStep]
+) -> Iterator[str | None]:
+    all_names = [str(name) for name in getattr(transformer, "feature_names_in_", ())]
+    for label, step, selector in transformer.transformers_:
+        indexes = _selector_indexes(selector, all_names, transformer.n_features_in_)
+        outputs = _visit(step, [names[i] if i < len(names) else None for i in indexes], input_steps)
+        span = transformer.output_indices_[label]
         yield from [*outputs, *[None] * (span.stop - span.start)][: span.stop - span.start]
 
 
-def _selector_indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
-    if isinstance(selected, slice):
-        start, stop = selected.start, selected.stop
+def _selector_indexes(selector: Any, all_names: Sequence[str], count: int) -> list[int]:
+    if isinstance(selector, slice):
+        start, stop = selector.start, selector.stop
         start = all_names.index(start) if isinstance(start, str) else start
         stop = all_names.index(stop) + 1 if isinstance(stop, str) else stop
-        return list(range(count)[start : stop : selected.step])
-    selectors: list[Any] = [selected] if np.isscalar(selected) else list(selected)
-    if all(isinstance(each, str) for each in selectors):
+        return list(range(count)[start : stop : selector.step])
+    selectors: list[Any] = [selector] if np.isscalar(selector) else list(selector)
+    if all(isinstance(item, str) for item in selectors):
         return [all_names.index(name) for name in selectors]
     return list(np.arange(count)[selectors].tolist())
 
@@ -178,9 +180,9 @@ def _inner_estimators(step: Any) -> list[Any]:
         return [step.estimator]
     attrs = getattr(step, "__dict__", {})
     if "transformer_list" in attrs:
-        return [each for _, each in step.transformer_list]
+        return [member for _, member in step.transformer_list]
     if "calibrated_classifiers_" in attrs:
-        return [each.estimator for each in step.calibrated_classifiers_]
+        return [member.estimator for member in step.calibrated_classifiers_]
     if "estimators_features_" in attrs or "support_" in attrs:  # these select some of the columns
         return []
     if "estimators_" in attrs:

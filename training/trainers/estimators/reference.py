@@ -56,49 +56,56 @@ class ReferenceEstimator:
 
 
 def verify_conversion(
-    fitted: FittedModel,
+    fitted_model: FittedModel,
     reference: ReferenceEstimator,
     dataset: Dataset,
-    expected: Floats,
+    expected_scores: Floats,
     columns: Mapping[str, ProbedColumn],
 ) -> None:
     """Checks that a converted model predicts the same values as the original estimator.
 
-    The check covers the validation rows, for which ``expected`` contains the original predictions,
-    and edge cases generated from ``columns``. Raises NotConvertible on a mismatch, or DamagedData
-    if the converted model cannot be loaded.
+    The check covers the validation rows, for which ``expected_scores`` contains the original
+    predictions, and edge cases generated from ``columns``. Raises NotConvertible on a mismatch, or
+    DamagedData if the converted model cannot be loaded.
     """
     with TemporaryDirectory() as folder:
-        file = Path(folder, FILES[fitted.framework])
-        file.write_bytes(fitted.model)
-        check_structure(fitted.framework, file, len(input_names(fitted.columns)))
-        runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
-    scale = _comparison_scale(expected, dataset.answer)
+        file = Path(folder, FILES[fitted_model.framework])
+        file.write_bytes(fitted_model.model)
+        check_structure(fitted_model.framework, file, len(input_names(fitted_model.columns)))
+        runtime = open_runtime(fitted_model.framework, Path(folder), dataset.answer)
+    scale = _comparison_scale(expected_scores, dataset.answer)
 
-    def compare(matrix: Any, baseline: Floats, rows: str) -> None:
+    def compare(matrix: Any, baseline: Floats, description: str) -> None:
         if len(matrix):
-            _compare(runtime, matrix, dataset.answer.sort_quantiles(baseline), scale, rows, fitted)
+            _compare(
+                runtime,
+                matrix,
+                dataset.answer.sort_quantiles(baseline),
+                scale,
+                description,
+                fitted_model,
+            )
 
-    prepare = compile_table(dataset.plan, fitted.columns)
-    compare(prepare(dataset.validate.table), expected, "the validation rows")
+    prepare = compile_table(dataset.plan, fitted_model.columns)
+    compare(prepare(dataset.validate.table), expected_scores, "the validation rows")
     for probe in generate_probes(dataset.frame("validate"), columns):
         baseline = _predict_probe(reference, probe)
         if baseline is not None:
             is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)
-            matrix = _to_matrix(fitted.columns, probe.rows)[is_finite]
+            matrix = _to_matrix(fitted_model.columns, probe.rows)[is_finite]
             compare(matrix, baseline[is_finite], probe.about)
 
 
-def _comparison_scale(expected: Floats, answer: Answer) -> Floats | float:
+def _comparison_scale(expected_scores: Floats, output_spec: Answer) -> Floats | float:
     """Returns the scale at which each output is compared.
 
     The tolerance is absolute for scores below 1, so it would accept any output for a label whose
     values are all tiny.
     """
-    if answer.kind in ("probability", "classes"):
+    if output_spec.kind in ("probability", "classes"):
         return 1.0
-    largest = np.abs(expected).max(axis=0, initial=0.0)
-    return np.asarray(np.where(largest > 0, np.minimum(largest, 1.0), 1.0))
+    max_magnitude = np.abs(expected_scores).max(axis=0, initial=0.0)
+    return np.asarray(np.where(max_magnitude > 0, np.minimum(max_magnitude, 1.0), 1.0))
 
 
 def _predict_probe(reference: ReferenceEstimator, probe: Probe) -> Floats | None:
@@ -114,14 +121,14 @@ def _predict_probe(reference: ReferenceEstimator, probe: Probe) -> Floats | None
 def _compare(
     runtime: Runtime,
     matrix: Any,
-    expected: Floats,
+    expected_scores: Floats,
     scale: Floats | float,
     description: str,
-    fitted: FittedModel,
+    fitted_model: FittedModel,
 ) -> None:
-    format_name = "in ONNX" if fitted.framework == "onnx" else "as a model file"
+    format_name = "in ONNX" if fitted_model.framework == "onnx" else "as a model file"
     try:
-        max_error = difference(expected / scale, runtime.predict(matrix) / scale)
+        max_error = difference(expected_scores / scale, runtime.predict(matrix) / scale)
     except Exception as error:  # each runtime raises different errors
         raise NotConvertible(
             f"{format_name}, it fails for {description}: {reason(error)}"

@@ -64,8 +64,8 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             "time_limit": _TIME_LIMIT,
             "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
-        code = {"saved.py": Path(served.__file__)}
-        return replace(pack_code(spec, model_dataset, code, files_in(folder)), remark=remark)
+        code_files = {"saved.py": Path(served.__file__)}
+        return replace(pack_code(spec, model_dataset, code_files, files_in(folder)), remark=remark)
 
 
 def lacks_signature(archive: Path) -> bool:
@@ -82,12 +82,12 @@ def _input_specs(mlmodel: Mapping[str, Any]) -> list[Any]:
 def _select_text_column(dataset: Dataset) -> Dataset:
     """Selects the dataset's only text column, for a text classification pipeline."""
     kinds = kinds_of(dataset.plan, dataset.inputs)
-    texts = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
-    if len(texts) != 1:
-        names = ", ".join(column.name for column in texts) or "none"
+    text_columns = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
+    if len(text_columns) != 1:
+        names = ", ".join(column.name for column in text_columns) or "none"
         message = f"the model expects exactly one text column, but the family has {names}"
         raise BadInput(message, "Declare the model's text column with columns= in model.py.")
-    return replace(dataset, inputs=texts)
+    return replace(dataset, inputs=text_columns)
 
 
 def _apply_signature(
@@ -97,16 +97,16 @@ def _apply_signature(
     specs = _input_specs(mlmodel)
     names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
     is_one_tensor = len(specs) == 1 and specs[0]["type"] == "tensor"
-    tensor = "".join(names) if is_one_tensor else ""
+    tensor_name = "".join(names) if is_one_tensor else ""
     if is_one_tensor:
         shape = specs[0]["tensor-spec"]["shape"]
         width = max(shape[-1], 0) if len(shape) > 1 else 1
-        names, count = tensor_columns(tensor, width, dataset.inputs), width or None
+        names, count = tensor_columns(tensor_name, width, dataset.inputs), width or None
     dataset, rows = select(dataset, names, count), family_rows(dataset)
-    remark = "" if names else position_warning(dataset.plan, dataset.inputs, tensor)
+    remark = "" if names else position_warning(dataset.plan, dataset.inputs, tensor_name)
     if not specs:
-        rounding = rounding_warning(lossy_sample_columns(dataset.inputs, rows))
-        return dataset, "; ".join(filter(None, (remark, rounding)))
+        rounding_remark = rounding_warning(lossy_sample_columns(dataset.inputs, rows))
+        return dataset, "; ".join(filter(None, (remark, rounding_remark)))
     pairs = zip(
         dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True
     )
@@ -121,8 +121,8 @@ def _convert_column(
     kind = spec["type"]
     if kind == "string":
         return as_texts(column, rows)
-    item = spec["items"]["type"] if kind == "array" else kind
-    dtype = spec["tensor-spec"]["dtype"] if kind == "tensor" else _DTYPES.get(item, "")
+    item_type = spec["items"]["type"] if kind == "array" else kind
+    dtype = spec["tensor-spec"]["dtype"] if kind == "tensor" else _DTYPES.get(item_type, "")
     if not re.fullmatch(r"bool|(u?int|float)\d+", dtype):
         return column
     allows_missing = dtype.startswith("float") or kind in ("array", "boolean")

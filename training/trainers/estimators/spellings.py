@@ -69,14 +69,14 @@ class _ColumnProbe:
     ) -> set[int]:
         """Returns the indexes of the values that the estimator recognizes. Raises NoAnswer."""
         predictions = self.answers(values, is_respelled=is_respelled)
-        if all(_all_close(each, predictions[0]) for each in predictions):
+        if all(_all_close(row, predictions[0]) for row in predictions):
             return set()
         if dummies:
             with suppress(NoAnswer):  # the estimator rejects unknown values
-                unknown, other = self.answers(dummies, is_respelled=is_respelled)
-                if _all_close(unknown, other):
+                dummy_scores, other_dummy_scores = self.answers(dummies, is_respelled=is_respelled)
+                if _all_close(dummy_scores, other_dummy_scores):
                     return {
-                        i for i, each in enumerate(predictions) if not _all_close(each, unknown)
+                        i for i, row in enumerate(predictions) if not _all_close(row, dummy_scores)
                     }
         return set(range(len(values)))
 
@@ -84,54 +84,63 @@ class _ColumnProbe:
 def input_format_remarks(
     reference: ReferenceEstimator,
     dataset: Dataset,
-    served: Sequence[MatrixColumn],
-    encoded: Container[str],
+    served_columns: Sequence[MatrixColumn],
+    encoded_columns: Container[str],
 ) -> Iterator[str]:
     """Yields warnings about inputs that have no effect on the estimator's predictions.
 
-    ``served`` holds the inputs after imputation. Columns in ``encoded`` are skipped because their
-    categories are known. Raises BadInput if the estimator expects a different format.
+    ``served_columns`` holds the inputs after imputation. Columns in ``encoded_columns`` are skipped
+    because their categories are known. Raises BadInput if the estimator expects a different format.
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
     sample = table.take(np.arange(0, len(table), 1 + len(table) // _SAMPLE_ROWS))
-    rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _TIMEOUT_S
-    ignored, skipped, fixes = [], [], {}
+    rows, deadline = (
+        frame_of_values(dataset.plan, served_columns, sample),
+        time.monotonic() + _TIMEOUT_S,
+    )
+    ignored_names, skipped_names, fixes = [], [], {}
     for column in dataset.inputs:
         name, dtype = column.name, family.dtype(column)
-        if name in encoded or dtype not in (*NUMERIC, TEXT):
+        if name in encoded_columns or dtype not in (*NUMERIC, TEXT):
             continue
         if time.monotonic() > deadline:
-            skipped.append(name)
+            skipped_names.append(name)
             continue
         if len(values := _sample_values(family.values(column))) < 2:
             continue
         probe = _ColumnProbe(reference, rows, name)
         with suppress(NoAnswer):
-            recognized = probe.known(values, _dummy_values(dtype))
-            if value_format := _find_better_format(probe, dtype, values, recognized):
+            known_indexes = probe.known(values, _dummy_values(dtype))
+            if value_format := _find_better_format(probe, dtype, values, known_indexes):
                 fixes[name] = value_format
-            elif not recognized:
-                ignored.append(name)
+            elif not known_indexes:
+                ignored_names.append(name)
     if fixes:
         raise BadInput(
             f"the model ignores values of {join_names(fixes)} because it expects a different "
             "format than the family provides",
             _columns_hint(dataset.inputs, fixes),
         )
-    if ignored:
+    if ignored_names:
         yield (
-            f"the model reads {join_names(ignored)}, but no tested value changed its "
+            f"the model reads {join_names(ignored_names)}, but no tested value changed its "
             "predictions; check that the values are formatted as in its training data"
         )
-    if skipped:
-        yield f"timed out before checking whether the model responds to {join_names(skipped)}"
+    if skipped_names:
+        yield f"timed out before checking whether the model responds to {join_names(skipped_names)}"
 
 
 def _sample_values(values: pa.Array) -> list[Any]:
     """Returns a column's most frequent values plus an evenly spaced sample of its range."""
-    counts = Counter(each for each in values.drop_null().to_pylist() if each == each)
-    ordered, frequent = sorted(counts), dict(counts.most_common(_SAMPLE_VALUES))
-    return sorted({*frequent, *ordered[:: 1 + len(ordered) // _SAMPLE_VALUES], *ordered[-1:]})
+    counts = Counter(value for value in values.drop_null().to_pylist() if value == value)
+    sorted_values, top_counts = sorted(counts), dict(counts.most_common(_SAMPLE_VALUES))
+    return sorted(
+        {
+            *top_counts,
+            *sorted_values[:: 1 + len(sorted_values) // _SAMPLE_VALUES],
+            *sorted_values[-1:],
+        }
+    )
 
 
 def _dummy_values(dtype: DType) -> list[Any]:
@@ -141,25 +150,33 @@ def _dummy_values(dtype: DType) -> list[Any]:
 
 
 def _find_better_format(
-    probe: _ColumnProbe, dtype: DType, values: Sequence[Any], recognized: set[int]
+    probe: _ColumnProbe, dtype: DType, values: Sequence[Any], known_indexes: set[int]
 ) -> _ValueFormat | None:
     """Returns the conversion that yields the most recognized values, or None if none helps."""
-    best, count, table = None, len(values), pa.table({"value": [*values, *_dummy_values(dtype)]})
+    best_format, count, table = (
+        None,
+        len(values),
+        pa.table({"value": [*values, *_dummy_values(dtype)]}),
+    )
     for value_format in _candidate_formats(dtype):
-        if len(recognized) == count:
+        if len(known_indexes) == count:
             break
-        converted = compute_column(
+        new_values = compute_column(
             value_format.convert(Col("value")), {"value": dtype}, table
         ).to_pylist()
-        if None in converted[:count] or (dtype != TEXT and len(set(converted[:count])) < count):
+        if None in new_values[:count] or (dtype != TEXT and len(set(new_values[:count])) < count):
             continue
-        dummies = [] if None in converted or isinstance(converted[0], bool) else converted[count:]
-        if recognized and not dummies:  # no baseline for identifying known values
+        dummies = (
+            [] if None in new_values or isinstance(new_values[0], bool) else new_values[count:]
+        )
+        if known_indexes and not dummies:  # no baseline for identifying known values
             continue
         with suppress(NoAnswer):
-            if (matches := probe.known(converted[:count], dummies, is_respelled=True)) > recognized:
-                best, recognized = value_format, matches
-    return best
+            if (
+                matches := probe.known(new_values[:count], dummies, is_respelled=True)
+            ) > known_indexes:
+                best_format, known_indexes = value_format, matches
+    return best_format
 
 
 def _candidate_formats(dtype: DType) -> Iterator[_ValueFormat]:
@@ -170,26 +187,27 @@ def _candidate_formats(dtype: DType) -> Iterator[_ValueFormat]:
         yield _ValueFormat("{0}.lower()", Expr.lower)
         yield _ValueFormat("{0}.upper()", Expr.upper)
         yield _ValueFormat("{0}.strip()", Expr.strip)
-    integer = "{0}" if dtype == "int" else "{0}.cast(int)"
-    flag = "{0}" if dtype == "bool" else "{0}.cast(bool)"
-    yield _ValueFormat(f"{integer}.cast(str)", lambda x: x.cast(int).cast(str))
+    int_source = "{0}" if dtype == "int" else "{0}.cast(int)"
+    bool_source = "{0}" if dtype == "bool" else "{0}.cast(bool)"
+    yield _ValueFormat(f"{int_source}.cast(str)", lambda x: x.cast(int).cast(str))
     yield _ValueFormat("{0}.cast(float).cast(str)", lambda x: x.cast(float).cast(str))
     for true_text, false_text in (("True", "False"), ("true", "false"), ("TRUE", "FALSE")):
         source = (
-            f'when({flag}).then("{true_text}").when(~{flag}).then("{false_text}").otherwise(None)'
+            f'when({bool_source}).then("{true_text}")'
+            f'.when(~{bool_source}).then("{false_text}").otherwise(None)'
         )
         if dtype != TEXT:
             yield _ValueFormat(source, partial(_bool_to_string, true_text, false_text))
     for width in _PADDING_WIDTHS if dtype != "bool" else ():
         yield _ValueFormat(
-            f"when(({integer} >= 0) & ({integer} < {10**width}))"
-            f".then(({integer} + {10**width}).cast(str).substring(1, {width}))"
+            f"when(({int_source} >= 0) & ({int_source} < {10**width}))"
+            f".then(({int_source} + {10**width}).cast(str).substring(1, {width}))"
             ".otherwise({0}.cast(str))",
             partial(_zero_pad, width),
         )
-    for other in ("int", "float", "bool"):
-        if other != dtype:
-            yield _ValueFormat(f"{{0}}.cast({other})", partial(Expr.cast, to=other))
+    for target_type in ("int", "float", "bool"):
+        if target_type != dtype:
+            yield _ValueFormat(f"{{0}}.cast({target_type})", partial(Expr.cast, to=target_type))
 
 
 def _bool_to_string(true_text: str, false_text: str, column: Expr) -> Expr:
@@ -199,8 +217,8 @@ def _bool_to_string(true_text: str, false_text: str, column: Expr) -> Expr:
 
 def _zero_pad(width: int, column: Expr) -> Expr:
     number, limit = column.cast(int), 10**width
-    padded = (number + limit).cast(str).substring(1, width)
-    return when((number >= 0) & (number < limit)).then(padded).otherwise(column.cast(str))
+    padded_string = (number + limit).cast(str).substring(1, width)
+    return when((number >= 0) & (number < limit)).then(padded_string).otherwise(column.cast(str))
 
 
 def _columns_hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _ValueFormat]) -> str:

@@ -55,7 +55,7 @@ def search(
     at a time, to estimate noise. Raises TrainingError if no trial finishes, or Conflict if the
     search started with a different plan, job or ``about``.
     """
-    depends_on = {
+    journal_inputs = {
         **(about or {}),
         "parameters": dict(job.parameters),
         "settings": [job.rounds, job.early_stopping, job.report_every, job.seed, job.metric],
@@ -63,8 +63,8 @@ def search(
         "search": [plan.metric, plan.method, plan.halving, plan.trials],
     }
     if plan.method == "pbt":  # PBT searches from earlier releases cannot be resumed
-        depends_on["population based training"] = "by Ray Tune"
-    journal = Journal(folder / "trials.jsonl", ports.clock, depends_on)
+        journal_inputs["population based training"] = "by Ray Tune"
+    journal = Journal(folder / "trials.jsonl", ports.clock, journal_inputs)
     searcher = JournaledSearch(plan, job, journal, ports.report)
     scheduler = _asha_scheduler(job, journal.trials) if plan.halving else FIFOScheduler()
     task = SearchTask(job, ports.trainer, plan.metric, folder / "folds")

@@ -36,7 +36,7 @@ def evolve(
     searcher: JournaledSearch, task: SearchTask, folder: Path, workers: Workers | None
 ) -> None:
     """Trains all remaining generations, storing the models in ``folder``."""
-    ends = generation_ends(task.job)
+    end_rounds = generation_ends(task.job)
     random.seed(task.job.seed)  # Ray's scheduler samples from the global RNG
     scheduler = PopulationBasedTraining(
         "generation",
@@ -47,9 +47,11 @@ def evolve(
         log_config=False,
         synch=True,
     )
-    member = tune.with_parameters(search_member, task=task, ends=ends, models=folder / "models")
-    members = searcher.plan.trials // len(ends)
-    run(searcher, member, folder, workers, scheduler=scheduler, num_samples=members)
+    trainable = tune.with_parameters(
+        search_member, task=task, ends=end_rounds, models=folder / "models"
+    )
+    population_size = searcher.plan.trials // len(end_rounds)
+    run(searcher, trainable, folder, workers, scheduler=scheduler, num_samples=population_size)
 
 
 def search_member(
@@ -57,25 +59,25 @@ def search_member(
 ) -> None:
     """Trains a population member for one generation, or reuses its saved result."""
     meter, parent = new_meter(), tune.get_checkpoint()
-    previous = _read_trial(Path(parent.path)) if parent else None
-    generation = ends.index(previous.parameters["rounds"]) + 1 if previous else 0
-    parameters = {**_extend_schedule(previous, config), "rounds": ends[generation]}
+    parent_trial = _read_trial(Path(parent.path)) if parent else None
+    generation = ends.index(parent_trial.parameters["rounds"]) + 1 if parent_trial else 0
+    parameters = {**_extend_schedule(parent_trial, config), "rounds": ends[generation]}
     digest = sha256(orjson.dumps(parameters, option=orjson.OPT_SORT_KEYS)).hexdigest()
     model = models / digest[:20]
     if not model.exists():
-        staging = models / tune.get_context().get_trial_id()
-        start = Path(parent.path) if previous and previous.state == DONE else None
-        trainer = LocalTrainer(start, staging)
+        staging_dir = models / tune.get_context().get_trial_id()
+        start = Path(parent.path) if parent_trial and parent_trial.state == DONE else None
+        trainer = LocalTrainer(start, staging_dir)
         trial = run_trial(replace(task, trainer=trainer), Trial(0, parameters), lambda trial: None)
-        staging.mkdir(parents=True, exist_ok=True)
-        (staging / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
+        staging_dir.mkdir(parents=True, exist_ok=True)
+        (staging_dir / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
         with suppress(OSError):  # another member with the same parameters was first
-            staging.rename(model)
+            staging_dir.rename(model)
     trial = _read_trial(model)
-    worst = -np.inf if task.metric in HIGHER_IS_BETTER else np.inf
+    worst_value = -np.inf if task.metric in HIGHER_IS_BETTER else np.inf
     result = {
         "trial": trial,
-        "value": worst if trial.value is None else trial.value,
+        "value": worst_value if trial.value is None else trial.value,
         "generation": generation + 1,
         "done": generation + 1 == len(ends),
         "compute_time": meter.elapsed(),
@@ -83,15 +85,15 @@ def search_member(
     tune.report(result, checkpoint=tune.Checkpoint.from_directory(model))
 
 
-def _read_trial(model: Path) -> Trial:
-    return Trial(**orjson.loads((model / _TRIAL).read_bytes()))
+def _read_trial(model_dir: Path) -> Trial:
+    return Trial(**orjson.loads((model_dir / _TRIAL).read_bytes()))
 
 
-def _extend_schedule(previous: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
+def _extend_schedule(parent_trial: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
     """Returns the parent trial's parameters with ``config`` appended to their schedule."""
-    if previous is None:
+    if parent_trial is None:
         return config
-    parameters, rounds = previous.parameters, previous.parameters["rounds"]
+    parameters, rounds = parent_trial.parameters, parent_trial.parameters["rounds"]
     if parameters_at(parameters, rounds).items() >= config.items():
         return parameters
     return {**parameters, "schedule": [*parameters.get("schedule", []), [rounds, config]]}

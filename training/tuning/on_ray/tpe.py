@@ -15,13 +15,13 @@ from tondo.training.tuning.trial import FAILED, STOPPED, Trial
 class TpeSearch(OptunaSearch):  # type: ignore[misc]
     """Ray's Optuna searcher, warm-started with finished trials. ``mode`` is max or min."""
 
-    def __init__(self, space: Space, mode: str, finished: Iterable[Trial]) -> None:
+    def __init__(self, space: Space, mode: str, finished_trials: Iterable[Trial]) -> None:
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         warnings.filterwarnings("ignore", "Choices for a categorical distribution", UserWarning)
-        ranges = {name: _distribution(option) for name, option in space.items()}
+        distributions = {name: _distribution(option) for name, option in space.items()}
         self._tpe = optuna.samplers.TPESampler()
-        super().__init__(ranges, metric="value", mode=mode, sampler=self._tpe)
-        for trial in finished:
+        super().__init__(distributions, metric="value", mode=mode, sampler=self._tpe)
+        for trial in finished_trials:
             if trial.state != FAILED:
                 parameters, is_pruned = dict(trial.parameters), trial.state == STOPPED
                 self.add_evaluated_point(parameters, trial.value, pruned=is_pruned)

@@ -82,9 +82,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     def keep(self, trial: Trial) -> None:
         """Writes a finished trial to the journal and reports progress."""
         self.journal.write(trial)
-        best = rank_trials(self.journal.trials, self.plan.metric)[:1]
-        numbers = {f"best {self.plan.metric}": trial.value or 0.0 for trial in best}
-        self._report(Progress("trials", len(self.journal.whole()), self.plan.trials, numbers))
+        best_trials = rank_trials(self.journal.trials, self.plan.metric)[:1]
+        metrics = {f"best {self.plan.metric}": trial.value or 0.0 for trial in best_trials}
+        self._report(Progress("trials", len(self.journal.whole()), self.plan.trials, metrics))
 
     def __call__(self, trial_id: str, result: Mapping[str, Any]) -> bool:
         """Records the results of population based training, which has no searcher.
@@ -94,9 +94,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         if "generation" in result:
             random.seed(self.job.seed + result["generation"])  # seeds Ray's next generation
             count(result["compute_time"])
-            finished = self.journal.whole()
-            if result["trial"].parameters not in [trial.parameters for trial in finished]:
-                self.keep(replace(result["trial"], number=len(finished)))
+            finished_trials = self.journal.whole()
+            if result["trial"].parameters not in [trial.parameters for trial in finished_trials]:
+                self.keep(replace(result["trial"], number=len(finished_trials)))
         return False
 
     def stop_all(self) -> bool:
@@ -109,9 +109,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
 
     def expected_seconds(self) -> float:
         """Estimates how long the remaining trials would take if run sequentially."""
-        seconds = [trial.seconds for trial in self.journal.trials.values()]
-        per_trial = np.mean(seconds or [self.job.train.stat().st_size / _BYTES_PER_SECOND])
-        return float(per_trial) * (self.plan.trials + FOLDS * MEASURED - len(seconds))
+        durations = [trial.seconds for trial in self.journal.trials.values()]
+        mean_seconds = np.mean(durations or [self.job.train.stat().st_size / _BYTES_PER_SECOND])
+        return float(mean_seconds) * (self.plan.trials + FOLDS * MEASURED - len(durations))
 
     def _pending_trials(self) -> Iterator[Trial | None]:
         for number in range(self.plan.trials if self.plan.method != "pbt" else 0):
@@ -119,9 +119,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
                 yield Trial(number, self._parameters(number))
         while self._running:
             yield None
-        best = rank_trials(self.journal.trials, self.plan.metric)[:MEASURED]
+        best_trials = rank_trials(self.journal.trials, self.plan.metric)[:MEASURED]
         for fold in range(1, FOLDS + 1):
-            for trial in best:
+            for trial in best_trials:
                 if (trial.number, fold) not in self.journal.trials:
                     yield Trial(trial.number, trial.parameters, fold=fold)
 

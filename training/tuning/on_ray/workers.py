@@ -55,10 +55,18 @@ def run_on_cluster(
 ) -> None:
     """Runs the remaining trials in parallel, up to the cluster's capacity."""
     paths = (task.job.train, task.job.validate) if workers.own_disks else ()
-    trial = tune.with_parameters(
+    trainable = tune.with_parameters(
         search_trial, task=task, files=[share_file(path) for path in paths]
     )
-    run(searcher, trial, folder, workers, search_alg=searcher, scheduler=scheduler, num_samples=-1)
+    run(
+        searcher,
+        trainable,
+        folder,
+        workers,
+        search_alg=searcher,
+        scheduler=scheduler,
+        num_samples=-1,
+    )
 
 
 def run(
