@@ -61,19 +61,19 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
 
 
 def predict_file(
-    model: BatchModel, joined: ExchangePath, out: Path, scratch: ExchangePath, run: Runner
+    model: BatchModel, joined_path: ExchangePath, out: Path, scratch: ExchangePath, run: Runner
 ) -> int:
     """Scores a Parquet file of joined rows and returns the row count.
 
     Rows are written to ``out`` in input order, with ``OUTPUT_COLUMNS`` replacing the features.
-    ``joined`` and ``scratch`` are local paths or object storage URLs that all tasks must be able to
-    access.
+    ``joined_path`` and ``scratch`` are local paths or object storage URLs that all tasks must be
+    able to access.
     """
-    with _open_parquet(joined) as file:
+    with _open_parquet(joined_path) as file:
         groups = range(file.num_row_groups)
-    parts = [_Part(model, str(joined), n, f"{scratch}/predicted-{n}.arrow") for n in groups]
-    scored = run("predict", _predict_part, parts)
-    return write_tables(out, (read_partition([file], 0) for file in scored))
+    tasks = [_Part(model, str(joined_path), n, f"{scratch}/predicted-{n}.arrow") for n in groups]
+    scored_paths = run("predict", _predict_part, tasks)
+    return write_tables(out, (read_partition([file], 0) for file in scored_paths))
 
 
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
@@ -100,11 +100,11 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     return rows
 
 
-def _predict_part(part: _Part) -> str:
-    with _open_parquet(part.joined) as file:
-        rows = file.read_row_group(part.group)
-    write_parts(part.out, [predict_table(part.model, rows)])
-    return part.out
+def _predict_part(task: _Part) -> str:
+    with _open_parquet(task.joined) as file:
+        rows = file.read_row_group(task.group)
+    write_parts(task.out, [predict_table(task.model, rows)])
+    return task.out
 
 
 def _open_parquet(location: ExchangePath) -> pq.ParquetFile:

@@ -63,9 +63,9 @@ class RequestHandler:
             if self.is_stopping:
                 raise _shutdown_error()
             self.check_key(call)
-            admitted = self.admission.enter(call.path, call.headers, call.came)
-            with admitted.check_cost(len(call.body)):
-                return admitted.run_timed(self.predictor, call.answer)
+            request = self.admission.enter(call.path, call.headers, call.came)
+            with request.check_cost(len(call.body)):
+                return request.run_timed(self.predictor, call.answer)
 
     async def handle(self, call: Call) -> Any:
         """Serves a fully received request, waiting for its models to load if necessary."""
@@ -82,15 +82,15 @@ class RequestHandler:
             if body is not None:
                 call.body = await body.read(call.headers)
             return await self.predictor.answered(call.answer)
-        admitted = await self.admission.admit(call.path, call.headers, call.came)
+        request = await self.admission.admit(call.path, call.headers, call.came)
         if body is not None:
             call.body = await body.read(call.headers)
-            if not admitted.left():
-                admitted.until = CLIENT_GONE
-            admitted.check_cost(len(call.body))
-        with admitted:
-            reply = admitted.answered(self.predictor, call.answer)
-            return await (body.await_reply(reply, admitted) if body and admitted.is_long else reply)
+            if not request.left():
+                request.until = CLIENT_GONE
+            request.check_cost(len(call.body))
+        with request:
+            reply = request.answered(self.predictor, call.answer)
+            return await (body.await_reply(reply, request) if body and request.is_long else reply)
 
     def check_key(self, call: Call) -> None:
         """Checks the request's API key. Raises Unauthorized or Forbidden."""
@@ -104,8 +104,8 @@ class RequestHandler:
         if self.refusals is not None and is_denial(error) and call.path != _FAVICON:
             actor = self.keys.actor(call.headers.get(b"authorization", b""))
             protocol = "gRPC" if call.operation.name.startswith("grpc_") else "HTTP"
-            what, (reason, _) = f"{protocol}: {title}", message_of(error)
-            self.refusals.add(Refusal(actor, "serving", call.path, what, reason))
+            summary, (reason, _) = f"{protocol}: {title}", message_of(error)
+            self.refusals.add(Refusal(actor, "serving", call.path, summary, reason))
         if isinstance(error, NotFound) and not self.keys.covers(
             call.headers.get(b"authorization", b""), ""
         ):
@@ -143,12 +143,15 @@ def request_field_names(body: object) -> list[str]:
         return []
     if not isinstance(data, Mapping):
         return []
-    first = data["rows"][0] if isinstance(data.get("rows"), list) and data["rows"] else data
-    if not isinstance(first, Mapping):
+    first_row = data["rows"][0] if isinstance(data.get("rows"), list) and data["rows"] else data
+    if not isinstance(first_row, Mapping):
         return []
-    parts = ((name, first.get(name)) for name in ("entities", "request"))
+    sections = ((name, first_row.get(name)) for name in ("entities", "request"))
     return [
-        f"{name}.{field}" for name, part in parts if isinstance(part, Mapping) for field in part
+        f"{name}.{field}"
+        for name, section in sections
+        if isinstance(section, Mapping)
+        for field in section
     ]
 
 

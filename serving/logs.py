@@ -26,13 +26,13 @@ def current_ids() -> dict[str, str]:
 @contextmanager
 def request_context(ids: Ids) -> Iterator[None]:
     """Tags log lines with the IDs of a request forwarded from another process."""
-    request_id = REQUEST_ID.set(ids.get("request_id", ""))
-    traceparent = TRACEPARENT.set(ids.get("traceparent", ""))
+    request_token = REQUEST_ID.set(ids.get("request_id", ""))
+    trace_token = TRACEPARENT.set(ids.get("traceparent", ""))
     try:
         yield
     finally:
-        REQUEST_ID.reset(request_id)
-        TRACEPARENT.reset(traceparent)
+        REQUEST_ID.reset(request_token)
+        TRACEPARENT.reset(trace_token)
 
 
 _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}

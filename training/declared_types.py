@@ -37,14 +37,14 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     if not indexes or metadata["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
         return
     kinds = metadata["columns"] | {columns[index].name: DECLARED for index in indexes}
-    sensitive: list[int] = []
+    sensitive_indexes: list[int] = []
     with TemporaryDirectory() as folder, suppress(CodeFailed, ProcessEnded):
-        copy = Path(folder, file.name)
-        copy.write_bytes(with_metadata(file.read_bytes(), columns=kinds))
-        with closing(OwnCodeRuntime(copy, package.manifest.answer)) as runtime:
-            sensitive.extend(_sensitive_columns(runtime, rows, indexes))
+        temp_path = Path(folder, file.name)
+        temp_path.write_bytes(with_metadata(file.read_bytes(), columns=kinds))
+        with closing(OwnCodeRuntime(temp_path, package.manifest.answer)) as runtime:
+            sensitive_indexes.extend(_sensitive_columns(runtime, rows, indexes))
     for dtype, conversion in _CONVERSIONS.items():
-        if names := [columns[index].name for index in sensitive if dtypes[index] == dtype]:
+        if names := [columns[index].name for index in sensitive_indexes if dtypes[index] == dtype]:
             yield (
                 f"predict receives {join_names(names)} as float64, but returns different results "
                 f"for {dtype}. Cast each column to the type that your code expects, as in "
@@ -62,18 +62,20 @@ def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -
         sample = _sample(rows, index)
         if not len(sample) or time.monotonic() > deadline:
             continue
-        floats = sample.copy()
-        floats[:, indexes] = sample[:, indexes].astype(np.float64)
-        typed = floats.copy()
-        typed[:, index] = sample[:, index]
+        float_rows = sample.copy()
+        float_rows[:, indexes] = sample[:, indexes].astype(np.float64)
+        typed_rows = float_rows.copy()
+        typed_rows[:, index] = sample[:, index]
         with suppress(CodeFailed):  # then the code was written for floats
-            if not scores_match(runtime.predict(typed), runtime.predict(floats)).all():
+            if not scores_match(runtime.predict(typed_rows), runtime.predict(float_rows)).all():
                 yield index
 
 
 def _sample(rows: Matrix, index: int) -> Matrix:
     """Samples rows in which a column is not null, making sure to include rare values."""
     values = rows[:, index].astype(np.float64)
-    present = np.flatnonzero(~np.isnan(values))
-    distinct = present[np.unique(values[present], return_index=True)[1][:_MAX_DISTINCT_VALUES]]
-    return rows[np.union1d(present[:: 1 + len(present) // _SAMPLE_ROWS], distinct)]
+    valid_rows = np.flatnonzero(~np.isnan(values))
+    distinct_rows = valid_rows[
+        np.unique(values[valid_rows], return_index=True)[1][:_MAX_DISTINCT_VALUES]
+    ]
+    return rows[np.union1d(valid_rows[:: 1 + len(valid_rows) // _SAMPLE_ROWS], distinct_rows)]

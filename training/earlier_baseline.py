@@ -32,27 +32,27 @@ def _load(path: Path) -> Package:
 
 
 def _build_baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
-    current, texts = package.baseline(), text_outputs(package.manifest.columns)
+    baseline, text_columns = package.baseline(), text_outputs(package.manifest.columns)
     features = {}
-    for name in current.features:
-        values = input_values(dataset.train.table, name, texts.get(name))
-        features[name] = _build_histogram(values, is_text=name in texts)
-    rows, histogram = dataset.read_by(package).validate, next(iter(current.scores.values()))
-    has_all = sum(histogram.counts) + histogram.missing == len(rows.label)
-    matrix = rows.matrix if has_all else rows.matrix[rows.label >= 0]  # of known classes
+    for name in baseline.features:
+        values = input_values(dataset.train.table, name, text_columns.get(name))
+        features[name] = _build_histogram(values, is_text=name in text_columns)
+    rows, histogram = dataset.read_by(package).validate, next(iter(baseline.scores.values()))
+    covers_all = sum(histogram.counts) + histogram.missing == len(rows.label)
+    matrix = rows.matrix if covers_all else rows.matrix[rows.label >= 0]  # of known classes
     series = package.manifest.answer.series(package.open_runtime().predict(matrix))
     scores = {name: _build_histogram(values, is_text=False) for name, values in series.items()}
     return {"features": features, **({"score": scores[""]} if "" in scores else {"scores": scores})}
 
 
 def _build_histogram(values: Floats, *, is_text: bool) -> dict[str, Any]:
-    present, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
-    if present.size and is_text:
-        fractions = np.bincount(present.astype(np.int64)) / present.size
+    valid_values, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
+    if valid_values.size and is_text:
+        fractions = np.bincount(valid_values.astype(np.int64)) / valid_values.size
         edges = np.arange(min((fractions >= 0.01).sum(), len(fractions) - 1), dtype=np.float64)
-    elif present.size:
-        deciles = np.unique(np.quantile(present, np.arange(1, 10) / 10, method="inverted_cdf"))
-        edges = deciles[deciles < present.max()]
-    counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
-    missing = len(values) - len(present)
-    return {"edges": edges.tolist(), "counts": counts.tolist(), "missing": missing}
+    elif valid_values.size:
+        deciles = np.unique(np.quantile(valid_values, np.arange(1, 10) / 10, method="inverted_cdf"))
+        edges = deciles[deciles < valid_values.max()]
+    counts = np.bincount(np.searchsorted(edges, valid_values), minlength=len(edges) + 1)
+    missing_count = len(values) - len(valid_values)
+    return {"edges": edges.tolist(), "counts": counts.tolist(), "missing": missing_count}

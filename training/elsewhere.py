@@ -35,8 +35,10 @@ def may_have_seen_test_rows(cutoff: datetime | None, dataset: Dataset, time_colu
     if cutoff is None:
         return False
     rows = dataset.test.table
-    first = pc.min(rows.column(time_column)).as_py() if time_column in rows.column_names else None
-    return bool(first is None or first <= cutoff)
+    start_time = (
+        pc.min(rows.column(time_column)).as_py() if time_column in rows.column_names else None
+    )
+    return bool(start_time is None or start_time <= cutoff)
 
 
 def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time_column: str) -> str:

@@ -67,25 +67,37 @@ def evaluate(
     should be a probability but is not.
     """
     answer, splits = dataset.answer, dataset.splits()
-    scored = {k: outcomes(split, runtime.predict(split.matrix)) for k, split in splits.items()}
-    for part in scored.values():
-        answer.check(part.score)
-    test = scored["test"]
+    split_outcomes = {
+        k: outcomes(split, runtime.predict(split.matrix)) for k, split in splits.items()
+    }
+    for split_rows in split_outcomes.values():
+        answer.check(split_rows.score)
+    test_outcomes = split_outcomes["test"]
     metrics = [
-        *(metric for k, rows in scored.items() for metric in _compute_metrics(rows, answer, k)),
         *(
-            Metric(metric, value, "test", part)
-            for metric, part, value in measure_parts(test, answer)
+            metric
+            for k, rows in split_outcomes.items()
+            for metric in _compute_metrics(rows, answer, k)
+        ),
+        *(
+            Metric(metric, value, "test", split_rows)
+            for metric, split_rows, value in measure_parts(test_outcomes, answer)
         ),
         *(
             metric
             for column in segments
             for value, indexes in segment_rows(dataset.test.table, column)
-            for metric in _compute_metrics(test.take(indexes), answer, "test", f"{column}={value}")
+            for metric in _compute_metrics(
+                test_outcomes.take(indexes), answer, "test", f"{column}={value}"
+            )
         ),
     ]
     rows = {k: len(split.label) for k, split in splits.items()}
-    curves = _compute_curves(name, test.label, test.score) if answer.kind == "probability" else None
+    curves = (
+        _compute_curves(name, test_outcomes.label, test_outcomes.score)
+        if answer.kind == "probability"
+        else None
+    )
     return Evaluation(tuple(metrics), rows, curves)
 
 

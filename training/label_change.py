@@ -39,13 +39,16 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
     differences are treated as corrections.
     """
     is_redefined = bool(old.definition and new.definition and old.definition != new.definition)
-    shared = _shared_labels(old, new, training_sets, needs_time=not is_redefined)
+    shared_labels = _shared_labels(old, new, training_sets, needs_time=not is_redefined)
     if is_redefined:
-        if shared and not _difference_mask(*shared, _ROUNDING_TOLERANCE).any():
+        if shared_labels and not _difference_mask(*shared_labels, _ROUNDING_TOLERANCE).any():
             return ""
         return f"the label has changed from {old.definition} to {new.definition}"
-    if shared and (changed := _difference_mask(*shared, _CORRECTION_TOLERANCE)).mean() > 0.5:
-        rows = f"{changed.sum():,} of the {len(changed):,} rows shared by both versions"
+    if (
+        shared_labels
+        and (is_changed := _difference_mask(*shared_labels, _CORRECTION_TOLERANCE)).mean() > 0.5
+    ):
+        rows = f"{is_changed.sum():,} of the {len(is_changed):,} rows shared by both versions"
         return f"the label has changed: its value differs in {rows}"
     return ""
 
@@ -57,24 +60,26 @@ def _shared_labels(
     if not old.training_set or not new.training_set:
         return None
     try:
-        sets = [load_training_set(training_sets / each.training_set) for each in (old, new)]
-        before, after = (pq.read_table(each.spine) for each in sets)
+        datasets = [load_training_set(training_sets / item.training_set) for item in (old, new)]
+        old_spine, new_spine = (pq.read_table(item.spine) for item in datasets)
     except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
         return None
-    columns, time = identity_columns(before, after), sets[0].time_column
+    columns, time_column = identity_columns(old_spine, new_spine), datasets[0].time_column
     # Without a timestamp, the same key may refer to a later event with a different label.
-    if not columns or (needs_time and (time == ARRIVAL_COLUMN or time not in columns)):
+    if not columns or (
+        needs_time and (time_column == ARRIVAL_COLUMN or time_column not in columns)
+    ):
         return None
-    if LABEL not in before.column_names or LABEL not in after.column_names:
+    if LABEL not in old_spine.column_names or LABEL not in new_spine.column_names:
         return None
-    pairs = _unique_rows(before, columns, "old").join(
-        _unique_rows(after, columns, "new"), "id", join_type="inner"
+    pairs = _unique_rows(old_spine, columns, "old").join(
+        _unique_rows(new_spine, columns, "new"), "id", join_type="inner"
     )
     if pairs.num_rows < _MIN_ROWS:
         return None
     return (
-        before.column(LABEL).take(pairs["old_min"]).combine_chunks(),
-        after.column(LABEL).take(pairs["new_min"]).combine_chunks(),
+        old_spine.column(LABEL).take(pairs["old_min"]).combine_chunks(),
+        new_spine.column(LABEL).take(pairs["new_min"]).combine_chunks(),
     )
 
 
@@ -91,11 +96,13 @@ def _difference_mask(old: pa.Array, new: pa.Array, tolerance: float) -> npt.NDAr
         return np.ones(len(old), np.bool_)
     if pa.types.is_string(old.type):
         return np.asarray(pc.not_equal(old, new), np.bool_)
-    before, after = (
-        np.asarray(pc.list_flatten(each) if pa.types.is_nested(each.type) else each, np.float64)
-        for each in (old, new)
+    old_values, new_values = (
+        np.asarray(
+            pc.list_flatten(labels) if pa.types.is_nested(labels.type) else labels, np.float64
+        )
+        for labels in (old, new)
     )
-    if before.shape != after.shape:
+    if old_values.shape != new_values.shape:
         return np.ones(len(old), np.bool_)
-    is_same = np.isclose(before, after, rtol=tolerance, atol=0)
+    is_same = np.isclose(old_values, new_values, rtol=tolerance, atol=0)
     return np.asarray(~is_same.reshape(len(old), -1).all(axis=1))

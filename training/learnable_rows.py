@@ -26,12 +26,12 @@ def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
         return model
     rows = spine_table(model, lake)
     table = rows.scan(rows.latest(), spine_columns(model, ()))
-    newest = pc.max(build_spine(model, table, ()).column(model.spine.time))
-    if not newest.is_valid:
+    latest_time = pc.max(build_spine(model, table, ()).column(model.spine.time))
+    if not latest_time.is_valid:
         raise BadInput(
             f"{model.family}: no row of {model.spine.place} has both a timestamp and a label"
         )
-    micros = newest.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).as_py()
+    micros = latest_time.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).as_py()
     return replace(model, split=model.split.at(micros + 1))
 
 
@@ -81,25 +81,27 @@ def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
 
     A custom ``prepare`` step can cause such an overlap.
     """
-    time, parts = model.spine.time, dataset.splits()
-    if model.split.columns or any(time not in part.table.column_names for part in parts.values()):
+    time_column, splits = model.spine.time, dataset.splits()
+    if model.split.columns or any(
+        time_column not in split.table.column_names for split in splits.values()
+    ):
         return ""
-    spans = [pc.min_max(part.table.column(time)).as_py() for part in parts.values()]
-    for (early, before), (late, after) in pairwise(zip(parts, spans, strict=True)):
-        if before["max"] >= after["min"]:
+    spans = [pc.min_max(split.table.column(time_column)).as_py() for split in splits.values()]
+    for (name, span), (next_name, next_span) in pairwise(zip(splits, spans, strict=True)):
+        if span["max"] >= next_span["min"]:
             return (
-                f"the {early} rows overlap with the {late} rows in time, so the metrics may be "
+                f"the {name} rows overlap with the {next_name} rows in time, so the metrics may be "
                 "better than those in production"
             )
     return ""
 
 
-def _check_label_not_constant(model: CanvasModel, name: str, part: pa.Table, reason: str) -> None:
-    label = part.column(LABEL)
+def _check_label_not_constant(model: CanvasModel, name: str, rows: pa.Table, reason: str) -> None:
+    label = rows.column(LABEL)
     if not pa.types.is_list(label.type) and pc.count_distinct(label).as_py() == 1:
         value = label[0].as_py()
-        formatted = f"{value:g}" if isinstance(value, float) else repr(value)
+        value_text = f"{value:g}" if isinstance(value, float) else repr(value)
         raise BadInput(
-            f"{model.family}: all {len(label):,} {name} rows have the label {formatted}",
+            f"{model.family}: all {len(label):,} {name} rows have the label {value_text}",
             f"{reason} Check the label definition and the split periods.",
         )

@@ -52,19 +52,21 @@ class SeenRows:
 
     def seen_mask(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         """Returns a mask of the rows used in training, and whether the mask is certain."""
-        training_set, time = self.training_set, model.spine.time
+        training_set, time_column = self.training_set, model.spine.time
         if training_set is not None:
-            time = training_set.time_column
+            time_column = training_set.time_column
         # Arrival times cannot be compared with the periods of a time split.
-        has_time = time in rows.column_names and (time != ARRIVAL_COLUMN or self.is_imported)
+        has_time = time_column in rows.column_names and (
+            time_column != ARRIVAL_COLUMN or self.is_imported
+        )
         if self.until is not None and has_time:
             # Rows before the training period count too, since the model has seen their future.
-            return _timestamps(rows, time) < self.until, not self.is_imported
+            return _timestamps(rows, time_column) < self.until, not self.is_imported
         if (
             training_set is not None
-            and (shared := _in_training_set(training_set, model, rows)) is not None
+            and (overlap := _in_training_set(training_set, model, rows)) is not None
         ):
-            return shared
+            return overlap
         return np.ones(rows.num_rows, np.bool_), False
 
 
@@ -72,23 +74,23 @@ def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     """Determines a version's training rows from its lineage and stored training set."""
     if (cutoff := version_training_cutoff(version)) is not None:
         return SeenRows(micros(cutoff) + 1, is_imported=True)
-    until = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
+    end_time = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
     if not version.lineage.training_set:
-        return SeenRows(until)
+        return SeenRows(end_time)
     try:
-        return SeenRows(until, load_training_set(training_sets / version.lineage.training_set))
+        return SeenRows(end_time, load_training_set(training_sets / version.lineage.training_set))
     except (NotFound, DamagedData):
-        return SeenRows(until)
+        return SeenRows(end_time)
 
 
 def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """Returns the actual training cutoff if it is later than the split's declared cutoff."""
-    declared, time = model.split.ends().get("validate_until"), model.spine.time
-    tables = [part.table for part in (dataset.train, dataset.validate)]
-    if declared is None or any(time not in table.column_names for table in tables):
+    declared_end, time_column = model.split.ends().get("validate_until"), model.spine.time
+    tables = [split.table for split in (dataset.train, dataset.validate)]
+    if declared_end is None or any(time_column not in table.column_names for table in tables):
         return {}
-    end = max(int(_timestamps(table, time).max(initial=0)) for table in tables) + 1
-    return {LEARNED_UNTIL: end} if end > declared else {}
+    end = max(int(_timestamps(table, time_column).max(initial=0)) for table in tables) + 1
+    return {LEARNED_UNTIL: end} if end > declared_end else {}
 
 
 def _in_training_set(
@@ -103,35 +105,35 @@ def _in_training_set(
         splits = [training_set.splits[name] for name in ("train", "validate")]
     except (OSError, KeyError, pa.ArrowInvalid):
         return None
-    shared, time = identity_columns(spine, rows), training_set.time_column
-    if not shared:
+    key_columns, time_column = identity_columns(spine, rows), training_set.time_column
+    if not key_columns:
         return None
-    is_used = np.logical_or(*(is_in_split(spine, time, split) for split in splits))
+    is_used = np.logical_or(*(is_in_split(spine, time_column, split) for split in splits))
     seen_rows = spine.filter(is_used)
     split_columns = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
-    if split_columns and set(split_columns) <= set(shared):
+    if split_columns and set(split_columns) <= set(key_columns):
         # Other columns may have been corrected since, which does not make a row new.
         is_seen = _match_rows(
-            rows, seen_rows, [name for name in shared if name in (*split_columns, time)]
+            rows, seen_rows, [name for name in key_columns if name in (*split_columns, time_column)]
         )
         is_certain = True
     else:
         # Without the split columns, test rows may be indistinguishable from training rows.
-        is_seen = _match_rows(rows, seen_rows, shared)
-        is_certain = not (is_seen & _match_rows(rows, spine.filter(~is_used), shared)).any()
+        is_seen = _match_rows(rows, seen_rows, key_columns)
+        is_certain = not (is_seen & _match_rows(rows, spine.filter(~is_used), key_columns)).any()
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
-    entity = model.split.columns
-    if split_columns and entity and set(entity) <= set(rows.column_names):
-        is_seen = _match_rows(rows, rows.filter(is_seen), entity)
-        if set(entity) <= set(shared):
-            return is_seen | _match_rows(rows, seen_rows, entity), True
+    entity_columns = model.split.columns
+    if split_columns and entity_columns and set(entity_columns) <= set(rows.column_names):
+        is_seen = _match_rows(rows, rows.filter(is_seen), entity_columns)
+        if set(entity_columns) <= set(key_columns):
+            return is_seen | _match_rows(rows, seen_rows, entity_columns), True
     return is_seen, is_certain
 
 
-def _match_rows(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
-    """Returns a mask of the rows that match any row of ``others`` on the given columns."""
+def _match_rows(rows: pa.Table, other_rows: pa.Table, columns: Sequence[str]) -> Mask:
+    """Returns a mask of the rows that match any row of ``other_rows`` on the given columns."""
     return np.asarray(
-        pc.is_in(row_identity_keys(rows, columns), row_identity_keys(others, columns)), np.bool_
+        pc.is_in(row_identity_keys(rows, columns), row_identity_keys(other_rows, columns)), np.bool_
     )
 
 
@@ -148,12 +150,12 @@ def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
 
 def row_identity_keys(rows: pa.Table, columns: Sequence[str]) -> Any:
     """Returns a string key for each row, built from the given columns."""
-    texts = []
+    key_parts = []
     for column in rows.select(columns).columns:
         is_time = pa.types.is_timestamp(column.type)
         values = column.cast(_TIMESTAMP_TYPE, safe=False).cast(pa.int64()) if is_time else column
-        texts.append(values.cast(pa.large_string()).fill_null("\x00"))
-    return pc.binary_join_element_wise(*texts, pa.scalar("\x1f", pa.large_string()))
+        key_parts.append(values.cast(pa.large_string()).fill_null("\x00"))
+    return pc.binary_join_element_wise(*key_parts, pa.scalar("\x1f", pa.large_string()))
 
 
 def _timestamps(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:

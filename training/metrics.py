@@ -110,8 +110,8 @@ def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, fl
         else:
             for metric in _REGRESSION_METRICS:
                 label = rows.label.reshape(len(rows.label), -1)[:, index]
-                part = Outcomes(label, rows.parts[:, index])
-                yield metric, f"target={name}", _REGRESSION_METRICS[metric](part, answer)
+                output_rows = Outcomes(label, rows.parts[:, index])
+                yield metric, f"target={name}", _REGRESSION_METRICS[metric](output_rows, answer)
 
 
 def levels(answer: Answer) -> Floats:

@@ -63,12 +63,12 @@ def significance_margin(
     for group in np.unique(groups):
         remaining_rows = np.flatnonzero(groups != group)
         if remaining_rows.size:
-            first, second = (
+            candidate_score, reference_score = (
                 candidate.metric(metric, remaining_rows),
                 reference.metric(metric, remaining_rows),
             )
-            if first is not None and second is not None:
-                differences.append(first - second)
+            if candidate_score is not None and reference_score is not None:
+                differences.append(candidate_score - reference_score)
     if (degrees := len(differences) - 1) < 1:
         return 0.0
     return _t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(differences)))

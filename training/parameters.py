@@ -20,11 +20,11 @@ _TREE_FRAMEWORKS = ("xgboost", "lightgbm")
 """The frameworks that can validate their own parameters."""
 
 
-def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> None:
+def check_parameters(model: CanvasModel, cache: StepCache | None = None) -> None:
     """Raises BadInput for an unknown framework parameter or an invalid value.
 
     If the library is installed, it validates the parameters in a child process, because importing
-    it here would take seconds. ``accepted`` caches successful checks. Models with a custom
+    it here would take seconds. ``cache`` caches successful checks. Models with a custom
     ``train`` step are skipped, since it may interpret parameters differently.
     """
     if model.train is not None:
@@ -37,15 +37,18 @@ def check_parameters(model: CanvasModel, accepted: StepCache | None = None) -> N
         return
     if find_spec(model.framework) is None:  # applying a project must not require extras
         return
-    final = {**parameters_at(model.parameters, model.rounds), "objective": model.objective}
-    parameters = orjson.dumps(final, default=str).decode()
+    final_parameters = {
+        **parameters_at(model.parameters, model.rounds),
+        "objective": model.objective,
+    }
+    parameters = orjson.dumps(final_parameters, default=str).decode()
     key = digest_of("parameters", model.framework, parameters)
-    if accepted is not None and key in accepted:
+    if cache is not None and key in cache:
         return
     if problem := _find_parameter_error(model.framework, parameters):
         raise BadInput(f"{model.family}: {problem.what}", problem.hint)
-    if accepted is not None:
-        accepted.put(key, True)
+    if cache is not None:
+        cache.put(key, True)
 
 
 def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
@@ -65,9 +68,9 @@ def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
 
 @lru_cache(maxsize=1024)
 def _find_parameter_error(framework: str, parameters: str) -> DamagedData | None:
-    function = f"tondo.training.trainers.{framework}:try_parameters"
+    entry_point = f"tondo.training.trainers.{framework}:try_parameters"
     try:
-        with_retries(lambda: ask_child(function, parameters))
+        with_retries(lambda: ask_child(entry_point, parameters))
     except Unfinished as error:  # raised, so that it is not cached
         raise Unfinished(f"the parameters could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:

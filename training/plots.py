@@ -22,19 +22,21 @@ _PLOTS_PER_ROW = 3
 def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float | None]]) -> Path:
     """Plots ROC and calibration curves. ``models`` has (curves, AUC) pairs, candidate first."""
     figure = _create_figure(title, 5.2, fontweight="bold")
-    left, right = figure.subplots(1, 2)
-    for axes in (left, right):
+    roc_axes, calibration_axes = figure.subplots(1, 2)
+    for axes in (roc_axes, calibration_axes):
         _apply_style(axes)
     for index, (curves, auc) in enumerate(models):
         style = {"color": _COLORS[index % len(_COLORS)], "linewidth": 2}
         name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
-        left.plot(curves.false_positive, curves.true_positive, label=name, **style)
-        points = [(each.promised, each.observed) for each in curves.calibration]
-        right.plot(*zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **style)
-    highest = max(max(b.promised, b.observed) for c, _ in models for b in c.calibration)
-    _label_axes(left, "ROC", "false positive rate", "true positive rate", 1.0)
-    limit = min(1.0, highest * 1.15 + 0.02)  # with some room above the highest bin
-    _label_axes(right, "Calibration", "predicted probability", "observed rate", limit)
+        roc_axes.plot(curves.false_positive, curves.true_positive, label=name, **style)
+        points = [(bucket.promised, bucket.observed) for bucket in curves.calibration]
+        calibration_axes.plot(
+            *zip(*points, strict=True), label=curves.name, marker="o", markersize=5, **style
+        )
+    max_rate = max(max(b.promised, b.observed) for c, _ in models for b in c.calibration)
+    _label_axes(roc_axes, "ROC", "false positive rate", "true positive rate", 1.0)
+    limit = min(1.0, max_rate * 1.15 + 0.02)  # with some room above the highest bin
+    _label_axes(calibration_axes, "Calibration", "predicted probability", "observed rate", limit)
     path.parent.mkdir(parents=True, exist_ok=True)
     figure.savefig(path, metadata={"Software": None})
     return path
@@ -59,14 +61,14 @@ def _apply_style(axes: Any) -> None:
         side.set_visible(False)
 
 
-def _label_axes(axes: Any, title: str, x: str, y: str, limit: float) -> None:
+def _label_axes(axes: Any, title: str, x_label: str, y_label: str, limit: float) -> None:
     axes.plot([0, limit], [0, limit], color="#9aa5b1", linewidth=1, linestyle=(0, (4, 3)))
     axes.set_xlim(0, limit)
     axes.set_ylim(0, limit)
     axes.set_aspect("equal")
     axes.set_title(title, fontsize=12, color=_INK, loc="left")
-    axes.set_xlabel(x, color=_INK)
-    axes.set_ylabel(y, color=_INK)
+    axes.set_xlabel(x_label, color=_INK)
+    axes.set_ylabel(y_label, color=_INK)
     axes.legend(frameon=False, fontsize=9, loc="lower right", labelcolor=_INK)
 
 
@@ -75,29 +77,31 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
 
     Raises ModuleNotFoundError if the plot library is not installed.
     """
-    scored = [trial for trial in trials if trial.value is not None and not trial.fold]
+    scored_trials = [trial for trial in trials if trial.value is not None and not trial.fold]
     rows = -(-(1 + len(space)) // _PLOTS_PER_ROW)
     figure = _create_figure(f"{metric} on the validation period", 3.4 * rows + 0.4)
     panels = figure.subplots(rows, _PLOTS_PER_ROW, squeeze=False).flat
-    _draw_history(next(panels), scored, metric)
+    _draw_history(next(panels), scored_trials, metric)
     for name, option in space.items():
         axes = next(panels)
-        _draw_trials(axes, scored, [trial.parameters.get(name) for trial in scored], name)
+        _draw_trials(
+            axes, scored_trials, [trial.parameters.get(name) for trial in scored_trials], name
+        )
         if isinstance(option, Range) and option.log:
             ticks = np.geomspace(option.low, option.high, 4)
             axes.set_xscale("log")
             axes.set_xticks(ticks, [f"{tick:.2g}" for tick in ticks])
             axes.minorticks_off()
-    for unused in panels:
-        unused.set_axis_off()
+    for unused_axes in panels:
+        unused_axes.set_axis_off()
     figure.savefig(path, metadata={"Software": None})
     return path
 
 
 def _draw_history(axes: Any, trials: list[Trial], metric: str) -> None:
     _draw_trials(axes, trials, [trial.number for trial in trials], "trial")
-    best = np.maximum if metric in HIGHER_IS_BETTER else np.minimum
-    values = best.accumulate([trial.value or 0.0 for trial in trials])
+    pick_best = np.maximum if metric in HIGHER_IS_BETTER else np.minimum
+    values = pick_best.accumulate([trial.value or 0.0 for trial in trials])
     axes.step([trial.number for trial in trials], values, where="post", color=_COLORS[0])
 
 

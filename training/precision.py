@@ -30,20 +30,20 @@ def precision_loss_warning(
         if not pa.types.is_integer(values.type) and not pa.types.is_floating(values.type):
             return ""
         values = values.filter(pc.is_finite(values))
-        exact = np.asarray(values)[:: max(1, len(values) // _SAMPLE_ROWS)]
-        distinct = np.unique(exact)
-        remaining = len(np.unique(narrowed(distinct.astype(np.float64))))
-        if remaining == len(distinct):
+        exact_values = np.asarray(values)[:: max(1, len(values) // _SAMPLE_ROWS)]
+        unique_values = np.unique(exact_values)
+        float32_count = len(np.unique(narrowed(unique_values.astype(np.float64))))
+        if float32_count == len(unique_values):
             continue
-        low, high = np.quantile(distinct, [0.05, 0.95], method="nearest").tolist()
+        low, high = np.quantile(unique_values, [0.05, 0.95], method="nearest").tolist()
         is_noise = high - low < 1e-12 * abs(low) and pa.types.is_floating(values.type)
         if _is_too_coarse(low, high) and not is_noise:
             offset = f"{'-' if low > 0 else '+'} {abs(low)!r}"
             is_feature = isinstance(column.expr, Col) and ":" in name and column.length is None
             example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
             return (
-                f"Models read {name} as float32, which loses precision: {len(distinct):,} "
-                f"distinct values collapse to {remaining:,}. Subtract an offset in the feature "
+                f"Models read {name} as float32, which loses precision: {len(unique_values):,} "
+                f"distinct values collapse to {float32_count:,}. Subtract an offset in the feature "
                 f"view or in the model's columns ({example}), and train again."
             )
     return ""

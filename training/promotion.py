@@ -76,24 +76,26 @@ def decide(
         return Hold(f"{primary} is {value}: some predictions are NaN or infinite")
     if problem := next(_failed_gates(candidate, value, gates, primary), ""):
         return Hold(problem)
-    benchmark = champion.get(primary) if champion else None
-    if benchmark is not None and not math.isfinite(benchmark):
-        not_compared = f"its {primary} is {benchmark} because some predictions are NaN or infinite"
+    champion_value = champion.get(primary) if champion else None
+    if champion_value is not None and not math.isfinite(champion_value):
+        not_compared = (
+            f"its {primary} is {champion_value} because some predictions are NaN or infinite"
+        )
     if not_compared:
         return Hold(f"the champion could not be compared: {not_compared}")
-    if champion is None or benchmark is None:
+    if champion is None or champion_value is None:
         return Promote(
             f"{primary} {score_text(value)} passes every gate; there is no champion to compare with"
         )
     candidate = compared or candidate
     value = candidate.get(primary) or 0.0
-    loss = benchmark - value if primary in HIGHER_IS_BETTER else value - benchmark
+    loss = champion_value - value if primary in HIGHER_IS_BETTER else value - champion_value
     regression_message = (
-        f"{primary} {score_text(value)} is worse than the champion's {score_text(benchmark)} "
+        f"{primary} {score_text(value)} is worse than the champion's {score_text(champion_value)} "
         f"on {rows}"
     )
     is_worse = _is_worse(
-        value, benchmark - gates.max_loss * (1 if primary in HIGHER_IS_BETTER else -1), primary
+        value, champion_value - gates.max_loss * (1 if primary in HIGHER_IS_BETTER else -1), primary
     )
     noise_margin = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + noise_margin:
@@ -103,20 +105,21 @@ def decide(
         reason := _check_log_loss_gate(candidate, champion, gates, rows, margin)
     ):
         return Hold(reason)
-    if math.isfinite(most_lost) and loss > most_lost * abs(benchmark):
+    if math.isfinite(most_lost) and loss > most_lost * abs(champion_value):
         return Hold(
             f"{regression_message} by more than the {most_lost:.0%} limit for this platform"
         )
     reason = (
-        f"{primary} {score_text(value)} against the champion's {score_text(benchmark)} on {rows}"
+        f"{primary} {score_text(value)} against the champion's {score_text(champion_value)} "
+        f"on {rows}"
     )
     return Promote(f"{reason}; the difference is not significant" if noise_margin else reason)
 
 
-def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:
+def _failed_gates(candidate: Numbers, value: float, gates: Gates, metric: str) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
-    if gates.min_primary is not None and _is_worse(value, gates.min_primary, primary):
-        yield f"{primary} {score_text(value)} fails the gate of {score_text(gates.min_primary)}"
+    if gates.min_primary is not None and _is_worse(value, gates.min_primary, metric):
+        yield f"{metric} {score_text(value)} fails the gate of {score_text(gates.min_primary)}"
     bound, error = gates.max_calibration_error, candidate.get("calibration_error")
     if bound is not None and (error is None or not error <= bound):
         status = "could not be measured" if error is None else f"is {score_text(error)}"
@@ -124,7 +127,7 @@ def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) 
 
 
 def _check_log_loss_gate(
-    candidate: Numbers, champion: Numbers, gates: Gates, rows: str, margin: Margin
+    candidate: Numbers, champion: Numbers, gates: Gates, rows: str, get_margin: Margin
 ) -> str:
     """Checks the log loss gate, which is needed because AUC only measures score order."""
     loss, champion_loss, max_rise = (
@@ -134,9 +137,9 @@ def _check_log_loss_gate(
     )
     if loss is None or champion_loss is None or max_rise is None:
         return ""
-    allowed = champion_loss + max(champion_loss * max_rise, _LOG_LOSS_NOISE)
+    max_loss = champion_loss + max(champion_loss * max_rise, _LOG_LOSS_NOISE)
     # The allowed rise is meant to cover noise already, so the margin is not added to it.
-    if loss <= allowed or loss <= champion_loss + margin(_LOG_LOSS):
+    if loss <= max_loss or loss <= champion_loss + get_margin(_LOG_LOSS):
         return ""
     return (
         f"the predicted probabilities are worse than the champion's: {_LOG_LOSS} "
@@ -145,6 +148,6 @@ def _check_log_loss_gate(
     )
 
 
-def _is_worse(value: float, bound: float, primary: str) -> bool:
+def _is_worse(value: float, bound: float, metric: str) -> bool:
     """Returns whether a value is worse than a bound. NaN is always worse."""
-    return not (value >= bound if primary in HIGHER_IS_BETTER else value <= bound)
+    return not (value >= bound if metric in HIGHER_IS_BETTER else value <= bound)

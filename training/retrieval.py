@@ -29,13 +29,13 @@ def retrieval_items(dataset: Dataset) -> pa.Table | None:
     """
     if dataset.answer.kind != "retrieval":
         return None
-    parts = dataset.splits().values()
-    label = np.concatenate([part.label for part in parts])
+    splits = dataset.splits().values()
+    label = np.concatenate([split.label for split in splits])
     order = np.arange(len(label))
     test_start = len(label) - len(dataset.test.label)
     order[:test_start] = order[:test_start][::-1]
     _, first_indexes = np.unique(label[order], return_index=True)
-    return pa.concat_tables([part.table for part in parts]).take(pa.array(order[first_indexes]))
+    return pa.concat_tables([split.table for split in splits]).take(pa.array(order[first_indexes]))
 
 
 def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:
@@ -76,24 +76,24 @@ def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]
             f"{model.family}: {name!r} in the items parameter is neither a view nor a column",
             did_you_mean(name, valid_names, "names"),
         )
-    items = [
+    item_columns = [
         column
         for column in dataset.columns
         if column.name in item_names or {views[name] for name in column.expr.names()} <= item_names
     ]
-    query_columns = [column for column in dataset.columns if column not in items]
-    if not (query_columns and items):
+    query_columns = [column for column in dataset.columns if column not in item_columns]
+    if not (query_columns and item_columns):
         raise BadInput(
             f"{model.family}: the {'item' if query_columns else 'query'} tower has no columns",
             "List the item's views in items. All other columns belong to the query.",
         )
-    plans = prune_plan(dataset.plan, query_columns), prune_plan(dataset.plan, items)
-    tower_inputs = [{*side.key_columns, *side.request_columns} for side in plans]
-    if shared := sorted(set.intersection(*tower_inputs)):
+    plans = prune_plan(dataset.plan, query_columns), prune_plan(dataset.plan, item_columns)
+    tower_inputs = [{*plan.key_columns, *plan.request_columns} for plan in plans]
+    if shared_inputs := sorted(set.intersection(*tower_inputs)):
         raise BadInput(
             f"{model.family}: the query and item towers must not share inputs, but both use "
-            f"{', '.join(shared)}",
+            f"{', '.join(shared_inputs)}",
             "List all of the item's views in items, and remove columns that compare both sides.",
         )
-    inputs = set(input_names(items))
+    inputs = set(input_names(item_columns))
     return tuple(index for index, name in enumerate(input_names(dataset.columns)) if name in inputs)

@@ -178,11 +178,11 @@ def _evaluate_and_register(
     """Evaluates and registers a validated package. ``frames`` are for the baselines."""
     context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
-    dataset, fitted, package, evaluation = (stepper.outputs[name].value for name in STEPS)
+    dataset, fitted_model, package, evaluation = (stepper.outputs[name].value for name in STEPS)
     import_warning = _import_leakage_warning(model, dataset)
     stepper.remarks.extend(_custom_train_remarks(model, inputs))
     stepper.remarks.extend(
-        filter(None, (overlap_warning(model, dataset), import_warning, fitted.remark))
+        filter(None, (overlap_warning(model, dataset), import_warning, fitted_model.remark))
     )
     baseline_context = replace(context, trainer=ports.baseline_trainer or ports.trainer)
     baselines = {
@@ -194,7 +194,7 @@ def _evaluate_and_register(
         for name, frame in frames.items()
     }
     comparison, decision, remarks = _apply_gates(
-        model, inputs, dataset, fitted, package, evaluation
+        model, inputs, dataset, fitted_model, package, evaluation
     )
     stepper.remarks.extend(remarks)
     measurements: PageMeasurements = stepper.run_cached(
@@ -202,7 +202,7 @@ def _evaluate_and_register(
         [stepper.outputs[name].digest for name in ("prepare", "assemble")],
         partial(measured, model, dataset, package),
     )
-    numbers = write_numbers(
+    page_data_path = write_numbers(
         inputs.folder / "evaluation.json",
         page_numbers(
             model,
@@ -211,7 +211,7 @@ def _evaluate_and_register(
             evaluation,
             baselines,
             None if comparison.note else comparison.champion,  # the page is about all test rows
-            fitted,
+            fitted_model,
             decision,
         ),
     )
@@ -219,10 +219,12 @@ def _evaluate_and_register(
     ports.commit()
     draft = _build_draft(context, inputs, dataset, package, resident_bytes)
     baseline_metrics = [
-        Metric(f"{model.metric}_of_{name}", each.value(model.metric))
-        for name, each in baselines.items()
+        Metric(f"{model.metric}_of_{name}", baseline.value(model.metric))
+        for name, baseline in baselines.items()
     ]
-    digest, evaluation_digest = (ports.artifacts.put(path) for path in (package.path, numbers))
+    digest, evaluation_digest = (
+        ports.artifacts.put(path) for path in (package.path, page_data_path)
+    )
     version = ports.gallery.create(
         replace(
             draft,
@@ -231,7 +233,7 @@ def _evaluate_and_register(
             evaluation=evaluation_digest,
         )
     )
-    plot, no_plot = _plot_curves(stepper, evaluation, baselines)
+    plot, no_plot_reason = _plot_curves(stepper, evaluation, baselines)
     result = RunResult(
         version=version,
         decision=decision,
@@ -239,12 +241,12 @@ def _evaluate_and_register(
         baselines=baselines,
         champion=comparison.champion,
         not_compared=comparison.problem,
-        fitted=fitted,
+        fitted=fitted_model,
         package=package,
         report=inputs.folder / "report.json",
-        page=write_page(inputs.folder / "evaluation.html", numbers, version),
+        page=write_page(inputs.folder / "evaluation.html", page_data_path, version),
         plot=plot,
-        no_plot=no_plot,
+        no_plot=no_plot_reason,
         steps=tuple(stepper.done),
         remarks=(*measurements["remarks"], *stepper.remarks),
     )
@@ -256,20 +258,24 @@ def _apply_gates(
     model: CanvasModel,
     inputs: RunInputs,
     dataset: Dataset,
-    fitted: FittedModel,
+    fitted_model: FittedModel,
     package: Package,
     evaluation: Evaluation,
 ) -> tuple[Comparison, Decision, list[str]]:
     """Applies the gates, and returns the champion comparison, the decision and any warnings."""
-    prepared = dataset.read_by(package)
+    package_dataset = dataset.read_by(package)
     runtime = evaluation_runtime(package, retrieval_items(dataset))
-    scores = runtime.predict(prepared.test.matrix)
+    scores = runtime.predict(package_dataset.test.matrix)
     dataset.answer.check(scores)  # a custom evaluate step may have skipped this check
 
-    def validation_scores() -> Floats | None:
-        return fitted.before_refit if model.refit else runtime.predict(prepared.validate.matrix)
+    def score_validation() -> Floats | None:
+        return (
+            fitted_model.before_refit
+            if model.refit
+            else runtime.predict(package_dataset.validate.matrix)
+        )
 
-    constant = check_against_constant(model, dataset, scores, validation_scores)
+    constant_check = check_against_constant(model, dataset, scores, score_validation)
     comparison = Comparison()
     if inputs.champion and inputs.label_change:
         comparison = Comparison(
@@ -280,7 +286,7 @@ def _apply_gates(
     elif inputs.champion:
         champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
         comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
-    gate = partial(
+    apply_gates = partial(
         decide,
         evaluation.numbers(),
         gates=model.gates,
@@ -289,7 +295,7 @@ def _apply_gates(
         or describe_test_overlap(model.parameters, dataset, model.spine.time),
         most_lost=inputs.most_lost,
     )
-    decision = gate(
+    decision = apply_gates(
         comparison.champion,
         not_compared=comparison.problem,
         compared=comparison.candidate,
@@ -297,11 +303,11 @@ def _apply_gates(
         margin=comparison.margin,
     )
     if comparison.flattered is not None:
-        fallback = gate(
+        fallback_decision = apply_gates(
             comparison.flattered, rows="rows that the champion may have been trained on"
         )
-        decision = fallback if isinstance(fallback, Promote) else decision
-    hold_reason = constant.hold_reason(model.gates)
+        decision = fallback_decision if isinstance(fallback_decision, Promote) else decision
+    hold_reason = constant_check.hold_reason(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
     remarks += comparison.remarks
     if inputs.champion and not (package.has_own_code or inputs.champion.has_own_code):
@@ -312,12 +318,12 @@ def _apply_gates(
     if dataset.answer.kind == "value" and model.metric == "rmse" and not hold_reason:
         remarks += label_shift_remarks(dataset.test.label, scores)
     champion_metrics = comparison.champion or comparison.flattered or {}
-    if decline := decline_remark(model.metric, champion_metrics, inputs.champion_recorded):
-        remarks.append(decline)
+    if decline_warning := decline_remark(model.metric, champion_metrics, inputs.champion_recorded):
+        remarks.append(decline_warning)
     if hold_reason and isinstance(decision, Promote):
         decision = Hold(hold_reason)
-    elif constant.problem or constant.doubt:
-        remarks.append(constant.problem or constant.doubt)
+    elif constant_check.problem or constant_check.doubt:
+        remarks.append(constant_check.problem or constant_check.doubt)
     if dataset.answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         remarks.append(
             "The predicted probabilities are all 0 or 1, which suggests that they are class "
@@ -325,7 +331,11 @@ def _apply_gates(
         )
     elif dataset.answer.kind in ("probability", "classes") and not hold_reason:
         remarks += calibration_remarks(dataset.test.label, scores)
-    return comparison, decision, [*remarks, *_prediction_remarks(model, prepared, package, runtime)]
+    return (
+        comparison,
+        decision,
+        [*remarks, *_prediction_remarks(model, package_dataset, package, runtime)],
+    )
 
 
 def _prediction_remarks(
@@ -360,8 +370,8 @@ def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
 
 def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
     """Warns about settings that a custom train step may ignore."""
-    is_fitted_already = inputs.parents or IMPORTED in model.parameters
-    if model.train is None or is_fitted_already:
+    is_pretrained = inputs.parents or IMPORTED in model.parameters
+    if model.train is None or is_pretrained:
         return []
     return [
         f"{name} has no effect unless the model's train step calls steps.train."
@@ -372,8 +382,14 @@ def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
 
 def _missing_features_problem(dataset: Dataset) -> str:
     """Returns a message if all features are missing throughout any split; else ""."""
-    empty = [name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()]
-    return f"all features are missing in all rows for {', '.join(empty)}" if empty else ""
+    empty_splits = [
+        name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()
+    ]
+    return (
+        f"all features are missing in all rows for {', '.join(empty_splits)}"
+        if empty_splits
+        else ""
+    )
 
 
 def _build_draft(
@@ -395,7 +411,9 @@ def _build_draft(
             parameters=model.settings(),
             training_set=str(record.get("id", "")),
             snapshots=dict(record.get("snapshots", {})),
-            features={part.role: part.view.fingerprint for part in context.frame.plan.views},
+            features={
+                view_plan.role: view_plan.view.fingerprint for view_plan in context.frame.plan.views
+            },
             parents=inputs.parents,
             environment=environment(),
         ),
@@ -419,8 +437,10 @@ def _build_draft(
 def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """Returns the features dropped by default column selection; empty if columns are declared."""
     used_columns = {name for column in dataset.columns for name in column.expr.names()}
-    expected = used_columns | model.left_out
-    unused_refs = [output.ref for output in dataset.plan.outputs if output.column not in expected]
+    handled_columns = used_columns | model.left_out
+    unused_refs = [
+        output.ref for output in dataset.plan.outputs if output.column not in handled_columns
+    ]
     return {"left_out": unused_refs} if unused_refs and model.columns is None else {}
 
 
@@ -436,7 +456,7 @@ def _plot_curves(
     evaluations = [evaluation, *baselines.values()]
 
     def draw() -> tuple[bytes, str]:
-        curves = [(each.curves, each.value("auc")) for each in evaluations if each.curves]
+        curves = [(item.curves, item.value("auc")) for item in evaluations if item.curves]
         title = f"{stepper.context.model.family} on the test period"
         try:
             if curves:
@@ -445,7 +465,7 @@ def _plot_curves(
             return b"", f"{error}. {install_hint(error)}"
         return path.read_bytes() if curves else b"", ""
 
-    digest = digest_of([each.data() for each in evaluations])
+    digest = digest_of([item.data() for item in evaluations])
     content, reason = stepper.run_cached("plot", [digest], draw)
     if content:
         path.write_bytes(content)
@@ -454,21 +474,21 @@ def _plot_curves(
 
 def _write_report(result: RunResult) -> None:
     """Writes all results of a run as JSON."""
-    fitted, parity = result.fitted, result.package.manifest.parity
+    fitted_model, parity = result.fitted, result.package.manifest.parity
     data = {
         "version": result.version.name,
         "digest": result.version.digest,
         "decision": {"action": type(result.decision).__name__, "why": result.decision.why},
         "evaluation": result.evaluation.data(),
-        "baselines": {name: each.data() for name, each in result.baselines.items()},
+        "baselines": {name: baseline.data() for name, baseline in result.baselines.items()},
         "champion": result.champion,
         "not_compared": result.not_compared,
         "training": {
-            "best_round": fitted.best_round,
-            "seconds": fitted.seconds,
-            "attempts": fitted.attempts,
-            "from_disk": fitted.from_disk,
-            "curve": fitted.curve,
+            "best_round": fitted_model.best_round,
+            "seconds": fitted_model.seconds,
+            "attempts": fitted_model.attempts,
+            "from_disk": fitted_model.from_disk,
+            "curve": fitted_model.curve,
         },
         "runtime": {
             "served": parity.served,
@@ -482,10 +502,10 @@ def _write_report(result: RunResult) -> None:
     result.report.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
 
 
-def run_steps(model: CanvasModel, inputs: RunInputs, ports: RunPorts, last: str) -> Stepper:
-    """Runs a model's steps up to and including ``last``, without registering a version."""
+def run_steps(model: CanvasModel, inputs: RunInputs, ports: RunPorts, last_step: str) -> Stepper:
+    """Runs a model's steps up to and including ``last_step``, without registering a version."""
     stepper = Stepper(_create_context(model, inputs, ports), inputs.caching, ports.elsewhere)
-    stepper.run_until(last)
+    stepper.run_until(last_step)
     return stepper
 
 

@@ -19,11 +19,11 @@ _SAMPLE_SIZE_PATTERN = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(%?)")
 _HASH_BUCKETS = 2**31 - 1
 
 
-def sample_fraction(text: str, rows: int) -> float:
+def sample_fraction(text: str, row_count: int) -> float:
     """Parses a sample size such as ``1%`` or ``5000`` into a fraction. Raises BadInput."""
     match = _SAMPLE_SIZE_PATTERN.fullmatch(text.strip())
     size, is_percent = (float(match[1]), bool(match[2])) if match else (0.0, False)
-    fraction = size / 100 if is_percent else size / max(rows, 1)
+    fraction = size / 100 if is_percent else size / max(row_count, 1)
     if size <= 0 or (is_percent and fraction > 1):
         raise BadInput(
             f"{text!r} is not a valid sample size",
@@ -39,25 +39,25 @@ def sample_spine(model: CanvasModel, rows: pa.Table, sample: str) -> pa.Table:
     """
     fraction = sample_fraction(sample, rows.num_rows)
     return pa.concat_tables(
-        _sample_split(model, part, fraction) for part in split_rows(model, rows).values()
+        _sample_split(model, split, fraction) for split in split_rows(model, rows).values()
     )
 
 
-def _sample_split(model: CanvasModel, part: pa.Table, fraction: float) -> pa.Table:
-    rows = max(round(part.num_rows * fraction), MIN_SAMPLE_ROWS)
-    if rows >= part.num_rows:
-        return part
+def _sample_split(model: CanvasModel, split: pa.Table, fraction: float) -> pa.Table:
+    rows = max(round(split.num_rows * fraction), MIN_SAMPLE_ROWS)
+    if rows >= split.num_rows:
+        return split
     units, counts = np.unique(
-        _sampling_unit_ids(model, part), return_inverse=True, return_counts=True
+        _sampling_unit_ids(model, split), return_inverse=True, return_counts=True
     )[1:]
     order = np.random.default_rng(0).permutation(len(counts))
     is_selected = np.zeros(len(counts), dtype=bool)
     is_selected[order[: np.searchsorted(np.cumsum(counts[order]), rows) + 1]] = True
-    return part.filter(pa.array(is_selected[units]))
+    return split.filter(pa.array(is_selected[units]))
 
 
-def _sampling_unit_ids(model: CanvasModel, part: pa.Table) -> Ints:
+def _sampling_unit_ids(model: CanvasModel, split: pa.Table) -> Ints:
     """Returns an ID for each row; rows that must stay together share an ID."""
     group = (model.spine.group,) if model.spine.group else ()
     columns = model.split.columns or group
-    return bucket_of(part.select(columns), _HASH_BUCKETS) if columns else np.arange(part.num_rows)
+    return bucket_of(split.select(columns), _HASH_BUCKETS) if columns else np.arange(split.num_rows)

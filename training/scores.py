@@ -29,16 +29,16 @@ def auc(label: Floats, score: Floats) -> float | None:
 
     Computed as the Mann–Whitney U statistic with mid-ranks for ties.
     """
-    positive = int((label == 1).sum())
-    negative = len(label) - positive
-    if not positive or not negative:
+    positives = int((label == 1).sum())
+    negatives = len(label) - positives
+    if not positives or not negatives:
         return None
     if np.isnan(score).any():  # which would otherwise rank above every number
         return float("nan")
     _, index, count = np.unique(score, return_inverse=True, return_counts=True)
     rank = (np.cumsum(count) - (count - 1) / 2)[index]
     rank_sum = float(rank[label == 1].sum())
-    return (rank_sum - positive * (positive + 1) / 2) / (positive * negative)
+    return (rank_sum - positives * (positives + 1) / 2) / (positives * negatives)
 
 
 def log_loss(label: Floats, score: Floats) -> float:
@@ -55,9 +55,9 @@ def brier(label: Floats, score: Floats) -> float:
 def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
     """Groups predictions into deciles and returns a calibration bin for each."""
     order = np.argsort(score, kind="stable")
-    parts = [part for part in np.array_split(order, BINS) if part.size]
+    deciles = [indexes for indexes in np.array_split(order, BINS) if indexes.size]
     return tuple(
-        CalibrationBin(float(score[p].mean()), float(label[p].mean()), len(p)) for p in parts
+        CalibrationBin(float(score[p].mean()), float(label[p].mean()), len(p)) for p in deciles
     )
 
 
@@ -70,9 +70,12 @@ def calibration_error(bins: tuple[CalibrationBin, ...]) -> float:
 def roc(label: Floats, score: Floats) -> tuple[Floats, Floats]:
     """Returns the false and true positive rates at every threshold, from (0, 0) to (1, 1)."""
     order = np.argsort(-score, kind="stable")
-    sorted_scores, hits = score[order], label[order] == 1
+    sorted_scores, is_positive = score[order], label[order] == 1
     tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
-    true_positives, false_positives = np.cumsum(hits)[tie_ends], np.cumsum(~hits)[tie_ends]
+    true_positives, false_positives = (
+        np.cumsum(is_positive)[tie_ends],
+        np.cumsum(~is_positive)[tie_ends],
+    )
     return np.append(0.0, false_positives / max(1, false_positives[-1])), np.append(
         0.0, true_positives / max(1, true_positives[-1])
     )
@@ -91,9 +94,10 @@ def mean_absolute_error(label: Floats, score: Floats) -> float:
 def multiclass_log_loss(label: Floats, score: Floats) -> float:
     """Returns the multiclass log loss. An unseen class is given a probability of 0."""
     index = label.astype(np.int64)
-    actual = np.take_along_axis(score, np.maximum(index, 0)[:, None], axis=1)[:, 0]
-    actual = actual / np.maximum(score.sum(axis=1), 1)  # rounding up must not lower the loss
-    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, actual), _EPSILON, 1))))
+    label_scores = np.take_along_axis(score, np.maximum(index, 0)[:, None], axis=1)[:, 0]
+    # Rounding up must not lower the loss.
+    label_scores = label_scores / np.maximum(score.sum(axis=1), 1)
+    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, label_scores), _EPSILON, 1))))
 
 
 def accuracy(label: Floats, score: Floats) -> float:
@@ -108,27 +112,27 @@ def precision_and_recall(
 
     Precision is None if the class is never predicted, and recall is None if it never occurs.
     """
-    predicted, actual = score.argmax(axis=1) == index, label == index
-    true_positives = float((predicted & actual).sum())
-    precision = true_positives / int(predicted.sum()) if predicted.any() else None
-    return precision, true_positives / int(actual.sum()) if actual.any() else None
+    is_predicted, is_actual = score.argmax(axis=1) == index, label == index
+    true_positives = float((is_predicted & is_actual).sum())
+    precision = true_positives / int(is_predicted.sum()) if is_predicted.any() else None
+    return precision, true_positives / int(is_actual.sum()) if is_actual.any() else None
 
 
 def macro_f1(label: Floats, score: Floats) -> float | None:
     """Returns the macro-averaged F1 score over classes present in the labels or predictions."""
-    predicted = score.argmax(axis=1)
+    predictions = score.argmax(axis=1)
     scores = []
     for index in range(score.shape[1]):
-        denominator = (predicted == index).sum() + (label == index).sum()
+        denominator = (predictions == index).sum() + (label == index).sum()
         if denominator:
-            scores.append(2 * ((predicted == index) & (label == index)).sum() / denominator)
+            scores.append(2 * ((predictions == index) & (label == index)).sum() / denominator)
     return float(np.mean(scores)) if scores else None
 
 
 def macro_auc(label: Floats, score: Floats) -> float | None:
     """Returns the macro-averaged one-vs-rest AUC, or None if it is undefined for every class."""
-    per_class = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
-    values = [value for value in per_class if value is not None]
+    class_aucs = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
+    values = [value for value in class_aucs if value is not None]
     return float(np.mean(values)) if values else None
 
 
@@ -146,10 +150,10 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
     gain = 2.0**label - 1
-    ideal = _discounted_gains(groups, -label, gain)
-    actual = _discounted_gains(groups, -score, gain)
-    relevant = ideal > 0
-    return float(np.mean(actual[relevant] / ideal[relevant])) if relevant.any() else None
+    ideal_dcg = _discounted_gains(groups, -label, gain)
+    actual_dcg = _discounted_gains(groups, -score, gain)
+    has_gain = ideal_dcg > 0
+    return float(np.mean(actual_dcg[has_gain] / ideal_dcg[has_gain])) if has_gain.any() else None
 
 
 def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
@@ -163,16 +167,18 @@ def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
     for start in range(0, len(query), _BATCH_SIZE):
         batch = slice(start, start + _BATCH_SIZE)
         item_scores = query[batch] @ items.T
-        better = (item_scores > target_scores[batch, None] + _TIE_TOLERANCE).sum(axis=1)
-        tied = (item_scores >= target_scores[batch, None] - _TIE_TOLERANCE).sum(axis=1) - better
-        ranks[batch] = better + np.maximum(tied - 1, 0) / 2
+        higher_count = (item_scores > target_scores[batch, None] + _TIE_TOLERANCE).sum(axis=1)
+        tie_count = (item_scores >= target_scores[batch, None] - _TIE_TOLERANCE).sum(
+            axis=1
+        ) - higher_count
+        ranks[batch] = higher_count + np.maximum(tie_count - 1, 0) / 2
     return np.where(np.isfinite(target_scores), ranks, len(items))
 
 
-def in_batch_item_ranks(query: Floats, item: Floats, name: Floats) -> Floats:
-    """Ranks each row's item among the distinct items of all rows, identified by ``name``."""
-    _, first = np.unique(name, return_index=True)
-    return item_ranks(query, item, item[first])
+def in_batch_item_ranks(query: Floats, item: Floats, item_ids: Floats) -> Floats:
+    """Ranks each row's item among the distinct items of all rows, identified by ``item_ids``."""
+    _, first_indexes = np.unique(item_ids, return_index=True)
+    return item_ranks(query, item, item[first_indexes])
 
 
 def recall(ranks: Floats, k: int) -> float | None:
@@ -212,14 +218,14 @@ def expected_auc(score: Floats) -> float | None:
     Divides the expected count of concordant pairs by the expected count of positive-negative pairs.
     """
     value, count = np.unique(score, return_counts=True)
-    positive, negative = value * count, (1 - value) * count
+    positives, negatives = value * count, (1 - value) * count
     # No row forms a pair with itself.
-    tied = value * (1 - value) * count * (count - 1)
-    pairs = positive.sum() * negative.sum() - (value * (1 - value) * count).sum()
+    tied_pairs = value * (1 - value) * count * (count - 1)
+    pairs = positives.sum() * negatives.sum() - (value * (1 - value) * count).sum()
     if pairs <= 0:
         return None
-    below = np.cumsum(negative) - negative
-    return float(((positive * below).sum() + tied.sum() / 2) / pairs)
+    negatives_below = np.cumsum(negatives) - negatives
+    return float(((positives * negatives_below).sum() + tied_pairs.sum() / 2) / pairs)
 
 
 def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
@@ -227,7 +233,7 @@ def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
     order = np.lexsort((key, group))
     _, group_starts, index = np.unique(group[order], return_index=True, return_inverse=True)
     rank = np.arange(len(order)) - group_starts[index]
-    is_new = (rank == 0) | (key[order] != np.roll(key[order], 1))
-    tie = np.cumsum(is_new) - 1
-    mean_gain = (np.bincount(tie, gain[order]) / np.bincount(tie))[tie]
+    starts_tie = (rank == 0) | (key[order] != np.roll(key[order], 1))
+    tie_ids = np.cumsum(starts_tie) - 1
+    mean_gain = (np.bincount(tie_ids, gain[order]) / np.bincount(tie_ids))[tie_ids]
     return np.asarray(np.bincount(index, mean_gain / np.log2(rank + 2.0)), dtype=np.float64)

@@ -62,8 +62,10 @@ def read_spine(
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
     origin, columns = model.spine.table, spine_columns(model, plans)
-    declared = [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
-    source = next((each for each in declared if each.id_columns and each.schema), None)
+    table_sources = (
+        [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
+    )
+    source = next((each for each in table_sources if each.id_columns and each.schema), None)
     if source is None or not {*source.deciding_columns(columns)} <= {*table.names()}:
         return build_spine(model, table.scan(snapshot, columns), plans)
     # An event that is too late for features is still a label.
@@ -99,25 +101,25 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
     return spine.filter(has_label)
 
 
-def _select_latest_rows(table: pa.Table, by: Sequence[str]) -> pa.Table:
-    """Keeps only the most recently loaded rows for each value of the ``by`` columns."""
+def _select_latest_rows(table: pa.Table, key_columns: Sequence[str]) -> pa.Table:
+    """Keeps only the most recently loaded rows for each value of the ``key_columns`` columns."""
     arrivals = table.column(ARRIVAL_COLUMN).to_numpy()
-    rows = table.select([*by, ARRIVAL_COLUMN]).append_column(
+    rows = table.select([*key_columns, ARRIVAL_COLUMN]).append_column(
         "__row", pa.array(np.arange(len(arrivals)))
     )
-    groups = rows.group_by([*by]).aggregate([(ARRIVAL_COLUMN, "max"), ("__row", "list")])
+    groups = rows.group_by([*key_columns]).aggregate([(ARRIVAL_COLUMN, "max"), ("__row", "list")])
     indexes = pc.list_flatten(groups.column("__row_list")).to_numpy()
     sizes = pc.list_value_length(groups.column("__row_list")).to_numpy()
-    newest = np.repeat(groups.column(f"{ARRIVAL_COLUMN}_max").to_numpy(), sizes)
-    return table.take(pa.array(np.sort(indexes[arrivals[indexes] == newest])))
+    latest_arrivals = np.repeat(groups.column(f"{ARRIVAL_COLUMN}_max").to_numpy(), sizes)
+    return table.take(pa.array(np.sort(indexes[arrivals[indexes] == latest_arrivals])))
 
 
 def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
     """Returns the table columns that are copied into the spine."""
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
-    others = [*model.segments, *model.split.columns, spine.served, spine.group]
-    return [name for name in dict.fromkeys([spine.time, *inputs, *others]) if name]
+    extra_columns = [*model.segments, *model.split.columns, spine.served, spine.group]
+    return [name for name in dict.fromkeys([spine.time, *inputs, *extra_columns]) if name]
 
 
 def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
@@ -143,9 +145,9 @@ def label_numbers(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any
     """
     numbers = values.cast(pa.int8()) if pa.types.is_boolean(values.type) else values
     if pa.types.is_string(values.type):
-        word = pc.utf8_lower(values)
-        numbers = pc.if_else(pc.is_in(word, pa.array(_NO)), "0", values)
-        numbers = pc.if_else(pc.is_in(word, pa.array(_YES)), "1", numbers)
+        strings = pc.utf8_lower(values)
+        numbers = pc.if_else(pc.is_in(strings, pa.array(_NO)), "0", values)
+        numbers = pc.if_else(pc.is_in(strings, pa.array(_YES)), "1", numbers)
     try:
         return pc.cast(numbers, pa.float64(), safe=False)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
@@ -156,11 +158,11 @@ def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInpu
     """Returns the error for an unusable label, listing its distinct values."""
     name = next(iter(model.spine.labels().values())).names()[0]
     examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_MAX_EXAMPLES]]
-    more = ", …" if len(values) > _MAX_EXAMPLES else ""
+    ellipsis = ", …" if len(values) > _MAX_EXAMPLES else ""
     comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {examples[0]}"
     return BadInput(
         f"{model.family} cannot train on the label {name!r} of {model.spine.place}, "
-        f"which has the values {', '.join(examples)}{more}",
+        f"which has the values {', '.join(examples)}{ellipsis}",
         f'Treat each value as a class with answer="classes", or compare it: label={comparison}.',
     )
 

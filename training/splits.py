@@ -43,7 +43,7 @@ class TimeSplit:
     def __post_init__(self) -> None:
         check_fields(self)
         edges = [_micros(timestamp) for period in self.periods().values() for timestamp in period]
-        if any(late < early for early, late in itertools.pairwise(edges)):
+        if any(end < start for start, end in itertools.pairwise(edges)):
             raise DefinitionError(
                 "the periods of a time split overlap or are out of order",
                 "Put train, validate and test in chronological order, without overlap.",
@@ -106,8 +106,8 @@ class RollingSplit:
         check_fields(self, train=Any, validate=Any, test=Any)
         for name in ("train", "validate", "test"):
             length = as_duration(getattr(self, name))
-            is_length = is_duration(length)
-            if not is_length and (type(length) is not int or length <= 0 or lacks_unit(length)):
+            has_unit = is_duration(length)
+            if not has_unit and (type(length) is not int or length <= 0 or lacks_unit(length)):
                 raise DefinitionError(
                     f"{length!r} is not a valid period length",
                     "Pass a duration such as train=days(365). Import days from tondo.features.",
@@ -117,9 +117,13 @@ class RollingSplit:
     def at(self, until: Moment) -> TimeSplit:
         """Returns the fixed time split that ends at ``until``."""
         end = _micros(until)
-        test = end - self.test
-        validate = test - self.validate
-        return TimeSplit((validate - self.train, validate), (validate, test), (test, end))
+        test_start = end - self.test
+        validate_start = test_start - self.validate
+        return TimeSplit(
+            (validate_start - self.train, validate_start),
+            (validate_start, test_start),
+            (test_start, end),
+        )
 
     def bounds(self) -> dict[str, tuple[int, int]]:
         """Returns each period's range in UTC µs. Raises DefinitionError if ``until`` is unset."""
@@ -143,10 +147,10 @@ class RollingSplit:
             train_until, validate_until
         )
 
-    def _to_time_split(self, what: str) -> TimeSplit:
+    def _to_time_split(self, subject: str) -> TimeSplit:
         if self.until is None:
             raise DefinitionError(
-                f"{what} cannot be determined: a rolling split ends with the newest row",
+                f"{subject} cannot be determined: a rolling split ends with the newest row",
                 "Set test_until as well, or until=… in the model.",
             )
         return self.at(self.until)
@@ -192,8 +196,12 @@ class RandomSplit:
 
     def bounds(self) -> dict[str, EntitySplit]:
         """Returns each split's hash range, keyed by split name."""
-        validate, test = round(self.validate * PARTS), round(self.test * PARTS)
-        sizes = {"train": PARTS - validate - test, "validate": validate, "test": test}
+        validate_size, test_size = round(self.validate * PARTS), round(self.test * PARTS)
+        sizes = {
+            "train": PARTS - validate_size - test_size,
+            "validate": validate_size,
+            "test": test_size,
+        }
         return entity_splits(self.columns, sizes, self.seed)
 
     def ends(self) -> dict[str, int]:

@@ -75,36 +75,39 @@ class Stepper:
 
     def run(self, name: str) -> Output:
         """Runs a step on the outputs of earlier steps, or returns its cached output."""
-        model, inputs = self.context.model, [self.outputs[each] for each in _STEP_INPUTS[name]]
+        model, inputs = (
+            self.context.model,
+            [self.outputs[upstream] for upstream in _STEP_INPUTS[name]],
+        )
         function = getattr(model, name) or getattr(steps, name)
         code = Code()
         if self.caching is not None:
             code = self.caching.project.code(model, name)
             model = model_for_step(name, model, code.names)
         context = replace(self.context, model=model)
-        digests = [each.digest for each in inputs]
+        digests = [upstream.digest for upstream in inputs]
         if not digests and self.caching is not None:
             digests = [frame_digest(context.frame)]
         resources = self.context.model.step_resources.get(name)
 
-        def work() -> Any:
-            values = [each.value for each in inputs]
+        def run_step() -> Any:
+            values = [upstream.value for upstream in inputs]
             if resources is None or self.elsewhere is None:
                 return _require_output(name, function, function(context, *values))
             return _require_output(name, function, self.elsewhere(name, resources, context, values))
 
-        return self._load_or_compute(name, code, context, digests, work)
+        return self._load_or_compute(name, code, context, digests, run_step)
 
-    def run_until(self, last: str) -> None:
-        """Runs all steps up to and including ``last``, storing their results in ``outputs``."""
-        for name in STEPS[: STEPS.index(last) + 1]:
+    def run_until(self, last_step: str) -> None:
+        """Runs all steps up to and including ``last_step``, storing the results in ``outputs``."""
+        for name in STEPS[: STEPS.index(last_step) + 1]:
             if name not in self.outputs:
                 self.outputs[name] = self.run(name)
 
-    def run_cached(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
-        """Runs ``work``, caching its result by name, model and input digests."""
+    def run_cached(self, name: str, inputs: Sequence[str], compute: Callable[[], Any]) -> Any:
+        """Runs ``compute``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
-        return self._load_or_compute(name, Code(), context, inputs, work).value
+        return self._load_or_compute(name, Code(), context, inputs, compute).value
 
     def _load_or_compute(
         self,
@@ -112,16 +115,18 @@ class Stepper:
         code: Code,
         context: RunContext,
         digests: Sequence[str],
-        work: Callable[[], Any],
+        compute: Callable[[], Any],
     ) -> Output:
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         key = self._key(name, code, context, digests)
-        output = cached = self._load_cached(name, key)
-        self.context.report(Progress(f"{name} from the cache" if cached else name))
+        output = cached_output = self._load_cached(name, key)
+        self.context.report(Progress(f"{name} from the cache" if cached_output else name))
         if output is None:
-            value = work()
+            value = compute()
             output = Output(value, self._store(name, key, value))
-        self.done.append(StepDone(name, cached is not None, time.perf_counter() - started))
+        self.done.append(
+            StepDone(name, cached_output is not None, time.perf_counter() - start_time)
+        )
         return output
 
     def _key(self, name: str, code: Code, context: RunContext, digests: Sequence[str]) -> str:

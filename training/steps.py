@@ -68,8 +68,8 @@ def train(context: RunContext, dataset: Dataset) -> FittedModel:
     model, labels = context.model, [split.label for split in dataset.splits().values()]
     if model.answer_kind == "probability" and not all(np.isin(x, (0, 1)).all() for x in labels):
         raise invalid_label_error(model, np.unique(np.concatenate(labels)).tolist())
-    fitted = fit(context, dataset)
-    return _refit(context, dataset, fitted) if model.refit else fitted
+    fitted_model = fit(context, dataset)
+    return _refit(context, dataset, fitted_model) if model.refit else fitted_model
 
 
 def _refit(context: RunContext, dataset: Dataset, initial_fit: FittedModel) -> FittedModel:
@@ -88,13 +88,13 @@ def _refit(context: RunContext, dataset: Dataset, initial_fit: FittedModel) -> F
     )
 
 
-def _validation_scores(fitted: FittedModel, dataset: Dataset) -> Floats | None:
+def _validation_scores(fitted_model: FittedModel, dataset: Dataset) -> Floats | None:
     """Scores the validation rows. Returns None for retrieval, which needs a package."""
     if dataset.answer.kind == "retrieval":
         return None
     with TemporaryDirectory() as folder:
-        Path(folder, FILES[fitted.framework]).write_bytes(fitted.model)
-        runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
+        Path(folder, FILES[fitted_model.framework]).write_bytes(fitted_model.model)
+        runtime = open_runtime(fitted_model.framework, Path(folder), dataset.answer)
         return runtime.predict(dataset.validate.matrix)
 
 
@@ -128,11 +128,11 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
         fitted = select_output_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
     if fitted.columns:
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
-        dataset = dataset.reading(fitted.columns, lambda part: prepare(part.table))
-    model, validate, test = context.model, dataset.validate, dataset.test.table
-    indexes = np.unique(np.linspace(0, len(test) - 1, SAMPLES).astype(np.int64))
-    if fitted.expected is not None and len(fitted.expected) < len(validate.label):
-        validate = _drop_unseen_classes(validate)
+        dataset = dataset.reading(fitted.columns, lambda split: prepare(split.table))
+    model, validation_split, test_rows = context.model, dataset.validate, dataset.test.table
+    indexes = np.unique(np.linspace(0, len(test_rows) - 1, SAMPLES).astype(np.int64))
+    if fitted.expected is not None and len(fitted.expected) < len(validation_split.label):
+        validation_split = _drop_unseen_classes(validation_split)
     if model.without:
         used_outputs = {name for column in dataset.columns for name in column.expr.names()}
         dataset = replace(dataset, plan=select_outputs(dataset.plan, used_outputs))
@@ -144,9 +144,9 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             columns=dataset.columns,
             model=fitted.model,
             objective=model.objective,
-            samples=test.take(pa.array(indexes)),  # evenly spaced
+            samples=test_rows.take(pa.array(indexes)),  # evenly spaced
             reference=_drift_baseline(dataset, model.spine.time),
-            score_rows=validate.matrix,
+            score_rows=validation_split.matrix,
             primary_metric=model.metric,
             framework=fitted.framework,
             framework_version=fitted.framework_version,
@@ -162,10 +162,10 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
     A refitted model has no validation metrics, because it was trained on those rows.
     """
     model = context.model
-    prepared = dataset.read_by(package)
+    package_dataset = dataset.read_by(package)
     evaluation = measure(
         model.service,
-        prepared,
+        package_dataset,
         evaluation_runtime(package, retrieval_items(dataset)),
         model.segments,
     )
@@ -189,20 +189,23 @@ def _drop_unseen_classes(split: Split) -> Split:
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
-def _drift_baseline(dataset: Dataset, time: str) -> dict[str, Bins]:
+def _drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
     """Returns drift histograms for numeric features, list elements and string inputs."""
     rows = dataset.train.table
     names = input_names(numeric_outputs(dataset.plan, rows))
-    texts = text_outputs(dataset.columns)
-    by_time: Any = slice(None)
-    if time in rows.column_names:
-        by_time = pc.sort_indices(rows.column(time)).to_numpy()
-    floats = {field.name for field in rows.schema if pa.types.is_floating(field.type)}
-    numbers = ((name, input_values(rows, name)) for name in names)
+    vocabularies = text_outputs(dataset.columns)
+    time_order: Any = slice(None)
+    if time_column in rows.column_names:
+        time_order = pc.sort_indices(rows.column(time_column)).to_numpy()
+    float_columns = {field.name for field in rows.schema if pa.types.is_floating(field.type)}
+    numeric_values = ((name, input_values(rows, name)) for name in names)
     return {
         **{
-            name: with_codes(bins_of(values), values[by_time], is_float=name in floats)
-            for name, values in numbers
+            name: with_codes(bins_of(values), values[time_order], is_float=name in float_columns)
+            for name, values in numeric_values
         },
-        **{name: text_bins(rows.column(name), categories) for name, categories in texts.items()},
+        **{
+            name: text_bins(rows.column(name), categories)
+            for name, categories in vocabularies.items()
+        },
     }

@@ -24,7 +24,9 @@ def weak_target_remarks(
     """Warns about each target on which the model does not beat its ``baseline``."""
     if len(names) < 2:
         return
-    errors = (np.sqrt(np.mean((each - labels) ** 2, axis=0)) for each in (scores, baseline_scores))
+    errors = (
+        np.sqrt(np.mean((values - labels) ** 2, axis=0)) for values in (scores, baseline_scores)
+    )
     for name, rmse, baseline_rmse in zip(names, *errors, strict=True):
         if rmse > 0 and rmse >= baseline_rmse * (1 + tolerance):
             yield (
@@ -39,20 +41,20 @@ def label_shift_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
 
     This is not a gate, because that mean is unknown at training time.
     """
-    error, spread = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
-    if error > spread > 0:
+    error, std = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
+    if error > std > 0:
         yield (
             f"The model's rmse ({error:.4g}) is worse than predicting the mean test label "
-            f"({spread:.4g}). The label may have shifted since the training period."
+            f"({std:.4g}). The label may have shifted since the training period."
         )
 
 
 def noisy_metric_remarks(kind: str, labels: Floats) -> Iterator[str]:
     """Warns if a rare class or a single outlier makes the test metrics unreliable."""
     if kind == "probability":
-        minority = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
-        if 0 < minority < _MIN_CLASS_ROWS:
-            yield f"The minority class has only {minority} test row(s), so all metrics are noisy."
+        row_count = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
+        if 0 < row_count < _MIN_CLASS_ROWS:
+            yield f"The minority class has only {row_count} test row(s), so all metrics are noisy."
     elif kind == "value":
         squares = (labels - np.median(labels)) ** 2
         if squares.max() > squares.sum() / 2:

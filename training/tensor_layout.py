@@ -17,5 +17,5 @@ def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> 
 
 
 def _is_compatible(old: MatrixColumn, new: MatrixColumn) -> bool:
-    codes = zip(old.categories or (), new.categories or (), strict=False)
-    return old.expr.names() == new.expr.names() and all(a == b for a, b in codes)
+    category_pairs = zip(old.categories or (), new.categories or (), strict=False)
+    return old.expr.names() == new.expr.names() and all(a == b for a, b in category_pairs)

@@ -58,19 +58,19 @@ class Admitted(Deadline):
         self,
         admission: Admission,
         clock: Clock,
-        arrival_ns: int,
+        arrived_at: int,
         deadline: int,
         lane: Lane,
         size: int,
-        expected: float,
+        expected_us: float,
     ) -> None:
         self._clock = clock
-        self._came = arrival_ns
+        self._came = arrived_at
         self.until = deadline
         self._admission = admission
         self._lane = lane
         self._size = size
-        self._expected = expected
+        self._expected = expected_us
         self._took = 0
 
     def __enter__(self) -> Admitted:
@@ -83,9 +83,9 @@ class Admitted(Deadline):
             admission.waiting += self._expected
         return self
 
-    def __exit__(self, failure: object, *details: object) -> None:
+    def __exit__(self, exc_type: object, *details: object) -> None:
         self.end(self._took // 1_000)
-        if failure is None:
+        if exc_type is None:
             outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._came
             outcomes.answered += 1
             outcomes.latencies[(latency_us * latency_us).bit_length()] += 1
@@ -114,34 +114,34 @@ class Admitted(Deadline):
         Waiting for a model does not block other requests. Neither does a long request, which runs
         in a separate thread.
         """
-        timed = partial(self.run_timed, answer=answer)
-        return await predictor.answered(timed, _LONG_REQUEST_POOL if self.is_long else None)
+        timed_call = partial(self.run_timed, answer=answer)
+        return await predictor.answered(timed_call, _LONG_REQUEST_POOL if self.is_long else None)
 
     def run_timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` and records its duration. Raises DeadlinePassed."""
         self.check()
         if predictor.may_wait:  # waiting for another process uses no CPU here, so it is not timed
             return answer(predictor)
-        started = perf_counter_ns()
+        start_ns = perf_counter_ns()
         try:
             return answer(predictor)
         finally:
-            ended = perf_counter_ns()
-            self._took += ended - started
+            end_ns = perf_counter_ns()
+            self._took += end_ns - start_ns
             if self._size <= _LONG_SIZE:
-                BUSY.worked(started, ended)
+                BUSY.worked(start_ns, end_ns)
 
     def end(self, took_us: int) -> None:
         """Finishes the request, and updates the cost estimate if the request ran."""
-        lane, admission, expected = self._lane, self._admission, self._expected
+        lane, admission, expected_us = self._lane, self._admission, self._expected
         lane.busy -= 1
         lane.took += took_us
         admission.in_flight -= 1
         if self._size > _LONG_SIZE:
-            admission.waiting_beside -= expected
+            admission.waiting_beside -= expected_us
         else:
-            admission.waiting -= expected
-        if took_us > _CHEAP_US or (expected and took_us):
+            admission.waiting -= expected_us
+        if took_us > _CHEAP_US or (expected_us and took_us):
             lane.update_estimate(self._size, took_us)
         elif took_us:
             lane.short += 1
@@ -155,9 +155,9 @@ class _DirectRequest(Admitted):
 
     __slots__ = ()
 
-    def __exit__(self, failure: object, *details: object) -> None:
-        super().__exit__(failure, *details)
-        if failure is None:
+    def __exit__(self, exc_type: object, *details: object) -> None:
+        super().__exit__(exc_type, *details)
+        if exc_type is None:
             self._lane.outcomes.direct_answered += 1
 
 
@@ -203,24 +203,24 @@ class Admission:
             self._reset_lanes()
         lane = self._paths.get(path) or self._lane(path)
         timeout, now = headers.get(TIMEOUT), self._clock.now()
-        allowed = budget = lane.budget if timeout is None else _parse_timeout(timeout)
+        timeout_us = budget = lane.budget if timeout is None else _parse_timeout(timeout)
         if arrival_ns:
             budget -= (perf_counter_ns() - arrival_ns) // 1_000
         else:
             self._has_untimed = True
         length = int(headers.get(_LENGTH, 0))
         size = length.bit_length()
-        expected = lane.costs[size] if length <= MAX_BODY else 0.0
-        waiting = self._queued_work(size)
+        expected_us = lane.costs[size] if length <= MAX_BODY else 0.0
+        queued_us = self._queued_work(size)
         if (
             not self.shedding.is_calm
             or size > _LONG_SIZE
-            or waiting + expected > budget
+            or queued_us + expected_us > budget
             or self.in_flight >= _SOFT_LIMIT
             or length > MAX_BODY
         ):
             try:
-                self._check_capacity(lane, length, budget, waiting, expected, now)
+                self._check_capacity(lane, length, budget, queued_us, expected_us, now)
             except Overloaded:
                 BUSY.refused += int(lane.cost(size) * 1_000)  # another replica could have answered
                 raise
@@ -229,17 +229,19 @@ class Admission:
             self._lag.watch()
         deadline = now + budget
         kind = _DirectRequest if not arrival_ns and DIRECT in headers else Admitted
-        admitted = kind(self, self._clock, deadline - allowed, deadline, lane, size, expected)
-        set_deadline(admitted)
-        return admitted
+        request = kind(self, self._clock, deadline - timeout_us, deadline, lane, size, expected_us)
+        set_deadline(request)
+        return request
 
     def check_cost(self, lane: Lane, length: int, remaining_us: int) -> float:
         """Returns a request's expected cost (µs). Raises if the request must be rejected."""
         size = length.bit_length()
-        expected, waiting = lane.costs[size], self._queued_work(size)
-        if waiting + expected > remaining_us or self.in_flight >= _SOFT_LIMIT:
-            self._check_capacity(lane, length, remaining_us, waiting, expected, self._clock.now())
-        return expected
+        expected_us, queued_us = lane.costs[size], self._queued_work(size)
+        if queued_us + expected_us > remaining_us or self.in_flight >= _SOFT_LIMIT:
+            self._check_capacity(
+                lane, length, remaining_us, queued_us, expected_us, self._clock.now()
+            )
+        return expected_us
 
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
         """Records a failed request, unless the client caused the failure."""
@@ -259,8 +261,8 @@ class Admission:
 
     def outcomes(self, *, is_direct: bool = False) -> dict[str, tuple[int, int, int]]:
         """Returns the successful, failed and late request counts of each model."""
-        data = Outcomes.direct_data if is_direct else Outcomes.data
-        return {model: data(outcomes) for model, outcomes in list(self._outcomes.items())}
+        get_counts = Outcomes.direct_data if is_direct else Outcomes.data
+        return {model: get_counts(outcomes) for model, outcomes in list(self._outcomes.items())}
 
     def traffic(self) -> dict[str, tuple[int, dict[int, int]]]:
         """Returns each model's failure count and latency histogram."""
@@ -281,30 +283,32 @@ class Admission:
         return self.waiting if size <= _LONG_SIZE else self.waiting_beside
 
     def _check_capacity(
-        self, lane: Lane, length: int, budget: int, waiting: float, expected: float, now: int
+        self, lane: Lane, length: int, budget: int, queued_us: float, expected_us: float, now: int
     ) -> None:
         """Rejects a request that is too large, exceeds capacity or would miss its deadline."""
         if length > MAX_BODY:
             raise body_too_large_error(length)
         if lane.busy >= _MAX_PER_MODEL:
-            what = f"{lane.busy} requests for {lane.name} are already in flight"
-            raise _with_retry_after(OverItsShare(what, _RETRY_HINT), waiting)
+            message = f"{lane.busy} requests for {lane.name} are already in flight"
+            raise _with_retry_after(OverItsShare(message, _RETRY_HINT), queued_us)
         is_long = length.bit_length() > _LONG_SIZE
         rank = self._open_rank(lane, now, is_long)
-        queue = self.shedding.wait + waiting
-        if queue + expected <= budget:
+        delay_us = self.shedding.wait + queued_us
+        if delay_us + expected_us <= budget:
             return
-        if expected > budget or queue < TARGET:
+        if expected_us > budget or delay_us < TARGET:
             lane.doubt(length.bit_length())
             raise DeadlinePassed(
-                f"the request would take {(queue + expected) / 1_000:.1f} ms, but has only "
+                f"the request would take {(delay_us + expected_us) / 1_000:.1f} ms, but has only "
                 f"{max(budget, 0) / 1_000:g} ms until its deadline",
                 "Increase the timeout, or send fewer rows per request.",
             )
         # Less important requests are refused as long as this one is, if they are in its queue.
         (self.shedding_beside if is_long else self.shedding).close(rank, now)
-        what = f"the request would miss its deadline behind {queue / 1_000:.0f} ms of queued work"
-        raise _with_retry_after(Overloaded(what, _RETRY_HINT), queue)
+        message = (
+            f"the request would miss its deadline behind {delay_us / 1_000:.0f} ms of queued work"
+        )
+        raise _with_retry_after(Overloaded(message, _RETRY_HINT), delay_us)
 
     def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
         """Returns the next request's rank. Raises Overloaded if that rank is being shed."""
@@ -313,30 +317,30 @@ class Admission:
         is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANKS - rank) // RANKS
         if is_full:
             shedding.close(rank, now)
-        closed = shedding if is_full or rank >= shedding.open(now) else None
-        if closed is None and rank >= long_shedding.open(now) and is_long:
-            closed = long_shedding
-        if closed is not None:
-            what = f"the replica is overloaded and is rejecting tier {lane.tier} requests"
+        active_shedder = shedding if is_full or rank >= shedding.open(now) else None
+        if active_shedder is None and rank >= long_shedding.open(now) and is_long:
+            active_shedder = long_shedding
+        if active_shedder is not None:
+            message = f"the replica is overloaded and is rejecting tier {lane.tier} requests"
             raise _with_retry_after(
-                Overloaded(what, _RETRY_HINT), closed.time_until_open(rank, now)
+                Overloaded(message, _RETRY_HINT), active_shedder.time_until_open(rank, now)
             )
         if shedding.is_calm and long_shedding.is_calm:
             self._active.clear()
         return rank
 
-    def _record_lag(self, wait: int) -> bool:
+    def _record_lag(self, lag_us: int) -> bool:
         """Records the event loop lag, capped at the longest time that a request waited.
 
         Lag indicates overload only if requests were waiting. Only HTTP requests have an arrival
         time, so other requests are assumed to have waited for the whole lag.
         """
-        longest = BUSY.waited() // 1_000
+        max_wait_us = BUSY.waited() // 1_000
         if not self._has_untimed:
-            wait = min(wait, longest)
+            lag_us = min(lag_us, max_wait_us)
         self._has_untimed = False
-        self.shedding.heard(wait, self._clock.now())
-        return wait > TARGET
+        self.shedding.heard(lag_us, self._clock.now())
+        return lag_us > TARGET
 
     def _reset_lanes(self) -> None:
         self._policies = self._predictor.policies

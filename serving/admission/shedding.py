@@ -92,9 +92,9 @@ class Shedding:
         if self.is_calm:
             return RANKS
         self._since = min(self._since, now)  # the clock may have been set back
-        reopened = self._open + (now - self._since) // _REOPEN_INTERVAL
-        self.is_calm = reopened >= RANKS
-        return min(reopened, RANKS)
+        open_ranks = self._open + (now - self._since) // _REOPEN_INTERVAL
+        self.is_calm = open_ranks >= RANKS
+        return min(open_ranks, RANKS)
 
     def close(self, rank: int, now: int) -> None:
         """Temporarily sheds this rank and all lower-priority ranks."""

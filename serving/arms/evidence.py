@@ -63,15 +63,15 @@ class Evidence:
         self._tallies = defaultdict[str, Tally](Tally)
         self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_MAX_SCORES))
 
-    def observe(self, arm: str, answer: Callable[[], JsonAnswer]) -> JsonAnswer:
+    def observe(self, arm: str, predict: Callable[[], JsonAnswer]) -> JsonAnswer:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
-        started = perf_counter_ns()
-        response = answer()
+        start_ns = perf_counter_ns()
+        response = predict()
         tally = self._tallies[arm]
         tally.requests += 1
         if response["degradation"]["level"]:
             tally.degraded += 1
-        if self._late_us and perf_counter_ns() - started > self._late_us * 1_000:
+        if self._late_us and perf_counter_ns() - start_ns > self._late_us * 1_000:
             tally.late += 1
         if not has_finite_predictions(response):
             tally.fail("the model predicts NaN or infinity")
@@ -104,9 +104,9 @@ def _is_number(score: object) -> bool:
     return isinstance(score, float) and isfinite(score)
 
 
-def has_finite_predictions(answer: JsonAnswer) -> bool:
+def has_finite_predictions(response: JsonAnswer) -> bool:
     """Whether all scalar predictions in a response are finite."""
-    return all(isfinite(each) for each in answer["predictions"] if isinstance(each, float))
+    return all(isfinite(value) for value in response["predictions"] if isinstance(value, float))
 
 
 def merge_tallies(reports: Iterable[Mapping[str, Any]]) -> dict[str, Tally]:

@@ -88,15 +88,15 @@ class Assignment:
         """
         if not self._bounds or not rows:
             return CURRENT
-        by = self._by or keys
-        unit = _unit(rows[0], by)
+        key_columns = self._by or keys
+        unit = _unit(rows[0], key_columns)
         arm = self._arm_for_unit(unit)
         if arm == CURRENT:
             return CURRENT
-        others = {_unit(row, by) for row in rows[1:]} - {unit}
+        other_units = {_unit(row, key_columns) for row in rows[1:]} - {unit}
         if self._arm_key is not None:
-            return CURRENT if others else arm
-        return arm if all(self._arm_for_unit(other) == arm for other in others) else CURRENT
+            return CURRENT if other_units else arm
+        return arm if all(self._arm_for_unit(other) == arm for other in other_units) else CURRENT
 
     def _arm_for_unit(self, unit: bytes) -> str:
         position, end = _hash_unit(unit, self._key), self._bounds[-1][0]
@@ -110,8 +110,8 @@ def _key(salt: str) -> bytes:
     return blake2b(salt.encode(), digest_size=16).digest()
 
 
-def _unit(row: Mapping[str, object], by: Sequence[str]) -> bytes:
-    values = [row.get(name) for name in by]
+def _unit(row: Mapping[str, object], key_columns: Sequence[str]) -> bytes:
+    values = [row.get(name) for name in key_columns]
     if all(value is None for value in values):
         values = list(row.values())  # unknown units are not all the same one
     return orjson.dumps(values, default=str)

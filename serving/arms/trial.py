@@ -40,8 +40,8 @@ class ShadowWorker:
 class ShadowThrottle:
     """Rate-limits one shadow. Multiple shadows split the time budget equally."""
 
-    def __init__(self, shadows: ShadowWorker) -> None:
-        self._shadows = shadows
+    def __init__(self, worker: ShadowWorker) -> None:
+        self._shadows = worker
         self._is_busy = False
         self._free_at = 0
 
@@ -53,11 +53,11 @@ class ShadowThrottle:
         self._shadows.submit(lambda: self._run(work))
 
     def _run(self, work: Callable[[], object]) -> None:
-        started = perf_counter_ns()
+        start_ns = perf_counter_ns()
         with suppress(Exception):
             work()
-        ended = perf_counter_ns()
-        self._free_at = ended + _PAUSE_FACTOR * self._shadows.count * (ended - started)
+        end_ns = perf_counter_ns()
+        self._free_at = end_ns + _PAUSE_FACTOR * self._shadows.count * (end_ns - start_ns)
         self._is_busy = False
 
 
@@ -89,7 +89,7 @@ class Trial:
         client's invalid requests could abort a rollout.
         """
         arm, failure = self._assignment.arm_of(rows, keys), None
-        started = perf_counter_ns()
+        start_ns = perf_counter_ns()
         if arm != CURRENT:
             try:
                 response = self._call_arm(arm, ask)
@@ -100,7 +100,7 @@ class Trial:
             except NotLoaded as not_loaded:
                 self._load(not_loaded.desired)
             except DeadlinePassed as error:
-                self._record_timeout(arm, error, started)
+                self._record_timeout(arm, error, start_ns)
             except Exception as error:
                 failure = error
         baseline: Sequence[Any] = ()
@@ -129,14 +129,14 @@ class Trial:
             arm, partial(predict, serving_name(self.split.model, arm), max_rows)
         )
 
-    def _record_timeout(self, arm: str, error: DeadlinePassed, started: int) -> None:
+    def _record_timeout(self, arm: str, error: DeadlinePassed, start_ns: int) -> None:
         """Counts a timeout as a failure, unless the client's deadline was below the SLO."""
-        if perf_counter_ns() - started >= self.split.late_us * 1_000:
+        if perf_counter_ns() - start_ns >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 
     def _score(self, predict: PredictFn, baseline: Sequence[Any]) -> None:
         try:
-            shadow = self._call_arm(SHADOW, predict, _MAX_SHADOW_ROWS)
+            response = self._call_arm(SHADOW, predict, _MAX_SHADOW_ROWS)
         except NotLoaded as not_loaded:
             self._load(not_loaded.desired)
             return
@@ -145,4 +145,4 @@ class Trial:
                 self._evidence.fail(SHADOW, error)
             return
         if baseline:
-            self._evidence.compare((SHADOW, shadow["predictions"]), (CURRENT, baseline))
+            self._evidence.compare((SHADOW, response["predictions"]), (CURRENT, baseline))

@@ -22,9 +22,9 @@ ReplicaHistory = Sequence[tuple[float, int]]
 """The history of required replica counts as (start time in s, count), oldest first."""
 
 
-def required_replicas(busy: float, minimum: int, maximum: int) -> int:
-    """Returns the replica count for ``busy`` seconds of work per second, within the bounds."""
-    return min(max(math.ceil(busy / TARGET_LOAD), minimum), maximum)
+def required_replicas(load: float, minimum: int, maximum: int) -> int:
+    """Returns the replica count for ``load`` seconds of work per second, within the bounds."""
+    return min(max(math.ceil(load / TARGET_LOAD), minimum), maximum)
 
 
 def update_history(
@@ -33,11 +33,13 @@ def update_history(
     """Appends a replica count to the history, and drops entries older than ``window_s``."""
     if not history or history[-1][1] != count:
         history = [*history, (now, count)]
-    expired = sum(ended <= now - window_s for _, (ended, _) in pairwise(history))
-    return history[expired:]
+    expired_count = sum(end_time <= now - window_s for _, (end_time, _) in pairwise(history))
+    return history[expired_count:]
 
 
-def stabilize(history: ReplicaHistory, current: int, now: float, up_s: float, down_s: float) -> int:
+def stabilize(
+    history: ReplicaHistory, current_count: int, now: float, up_s: float, down_s: float
+) -> int:
     """Returns the target replica count after applying the stabilization windows.
 
     Scales up to the minimum count required in the last ``up_s`` seconds, and down to the maximum
@@ -45,14 +47,14 @@ def stabilize(history: ReplicaHistory, current: int, now: float, up_s: float, do
     """
     return max(
         min(_counts_since(history, now - up_s)),
-        min(current, max(_counts_since(history, now - down_s))),
+        min(current_count, max(_counts_since(history, now - down_s))),
     )
 
 
 def _counts_since(history: ReplicaHistory, since: float) -> list[int]:
     """Returns the replica counts that were required after ``since``."""
-    past = [count for (_, count), (ended, _) in pairwise(history) if ended > since]
-    return [*past, history[-1][1]]
+    past_counts = [count for (_, count), (end_time, _) in pairwise(history) if end_time > since]
+    return [*past_counts, history[-1][1]]
 
 
 class ByBusyTime:
@@ -68,10 +70,10 @@ class ByBusyTime:
 
     def __call__(self, context: Any) -> tuple[int, dict[str, Any]]:
         """Returns the target replica count and the new policy state."""
-        current, now = context.target_num_replicas, context.current_time
-        busy = context.aggregated_metrics.get(METRIC)
-        if not busy:
-            return current, context.policy_state  # no replica has reported yet
+        current_count, now = context.target_num_replicas, context.current_time
+        loads = context.aggregated_metrics.get(METRIC)
+        if not loads:
+            return current_count, context.policy_state  # no replica has reported yet
         minimum, maximum = (
             context.capacity_adjusted_min_replicas,
             context.capacity_adjusted_max_replicas,
@@ -79,7 +81,7 @@ class ByBusyTime:
         if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
             minimum = max(minimum, self._redundant)
         # A restarted controller has no history, and assumes that the current number was needed.
-        before = context.policy_state.get("wishes") or [(now, current)]
-        count = required_replicas(sum(busy.values()), minimum, maximum)
-        history = update_history(before, count, now, max(self._up_s, self._down_s))
-        return stabilize(history, current, now, self._up_s, self._down_s), {"wishes": history}
+        old_history = context.policy_state.get("wishes") or [(now, current_count)]
+        count = required_replicas(sum(loads.values()), minimum, maximum)
+        history = update_history(old_history, count, now, max(self._up_s, self._down_s))
+        return stabilize(history, current_count, now, self._up_s, self._down_s), {"wishes": history}

@@ -60,8 +60,8 @@ class BusyLoop:
 
     def waited(self) -> int:
         """Returns and resets the longest time (ns) that a request waited in its socket."""
-        longest, self._longest = self._longest, 0
-        return longest
+        max_wait_ns, self._longest = self._longest, 0
+        return max_wait_ns
 
     def _resume(self) -> None:
         self.is_stuck = False
@@ -105,11 +105,11 @@ def sample_load() -> LoadSample:
 class UtilizationMeter:
     """Measures process utilization between calls. Each caller needs its own instance."""
 
-    def __init__(self, now: Callable[[], LoadSample] = sample_load) -> None:
-        self._now = now
-        self._before = now()
+    def __init__(self, take_sample: Callable[[], LoadSample] = sample_load) -> None:
+        self._now = take_sample
+        self._before = take_sample()
 
     def __call__(self) -> float:
         """Returns the utilization as a fraction of one core."""
-        before, self._before = self._before, self._now()
-        return utilization(before, self._before)
+        previous_sample, self._before = self._before, self._now()
+        return utilization(previous_sample, self._before)

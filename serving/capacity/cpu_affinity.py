@@ -59,7 +59,7 @@ class Seat:
 
     An abstract socket, which disappears with its process, marks a core as taken. Containers do not
     see each other's sockets, so two loops can share a core. Each of them then moves with a
-    probability of one half (``chance``), until only one is left.
+    probability of one half (``draw_random``), until only one is left.
     """
 
     def __init__(
@@ -67,11 +67,11 @@ class Seat:
         cores: Iterable[int],
         read_wait_ns: Callable[[], int] = run_queue_wait_ns,
         name: str = "tondo-core",
-        chance: Callable[[], float] = random.random,
+        draw_random: Callable[[], float] = random.random,
     ) -> None:
         self._cores, self._name = frozenset(cores), name
         self._waited = read_wait_ns
-        self._chance = chance
+        self._chance = draw_random
         self._before = 0
         self._claim: socket.socket | None = None
         self.core: int | None = None
@@ -80,10 +80,10 @@ class Seat:
         """Claims a core, or moves off a contended one, and checks again after 10 s."""
         wait_ns, previous_ns = self._waited(), self._before
         self._before = wait_ns
-        is_busy = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
+        is_contended = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
         if self.core is not None:
             self._unpin_threads()
-        if self.core is None or (is_busy and self._chance() < _MOVE_PROBABILITY):
+        if self.core is None or (is_contended and self._chance() < _MOVE_PROBABILITY):
             self._move()
         asyncio.get_running_loop().call_later(_CHECK_S, self.look)
 
@@ -99,11 +99,11 @@ class Seat:
 
     def _unpin_threads(self) -> None:
         """Unpins library threads that inherited the event loop's CPU affinity."""
-        current = threading.get_native_id()
-        for thread in map(int, os.listdir("/proc/self/task")):
+        current_id = threading.get_native_id()
+        for thread_id in map(int, os.listdir("/proc/self/task")):
             with contextlib.suppress(OSError):  # the thread has ended
-                if thread != current and os.sched_getaffinity(thread) == {self.core}:
-                    os.sched_setaffinity(thread, self._cores)
+                if thread_id != current_id and os.sched_getaffinity(thread_id) == {self.core}:
+                    os.sched_setaffinity(thread_id, self._cores)
 
 
 def _try_claim(name: str) -> socket.socket | None:
@@ -128,7 +128,7 @@ def _siblings(core: int) -> list[int]:
     except OSError:
         return [core]
     siblings: list[int] = []
-    for part in cpu_list.split(","):
-        first, _, last = part.partition("-")
-        siblings.extend(range(int(first), int(last or first) + 1))
+    for cpu_range in cpu_list.split(","):
+        start, _, end = cpu_range.partition("-")
+        siblings.extend(range(int(start), int(end or start) + 1))
     return siblings

@@ -13,20 +13,22 @@ _MAX_REPORT_LAG = 10 * SECOND
 _POLL_S = 0.05
 
 
-def await_new_reports(read: Callable[[], Sequence[Report]], timeout_s: float) -> bool:
+def await_new_reports(read_reports: Callable[[], Sequence[Report]], timeout_s: float) -> bool:
     """Waits until every running proxy has reported the requests completed before this call.
 
     Waits for two reports per proxy, because the first may have been built before the call. Remote
     timestamps are never compared with the local clock. Returns False on timeout.
     """
     deadline = time.monotonic() + timeout_s
-    reports = read()
-    newest = max((report.at for report in reports), default=0)
-    seen = {report.id: {report.at} for report in reports if report.at >= newest - _MAX_REPORT_LAG}
-    while any(len(times) < 3 for times in seen.values()):
+    reports = read_reports()
+    latest_time = max((report.at for report in reports), default=0)
+    report_times = {
+        report.id: {report.at} for report in reports if report.at >= latest_time - _MAX_REPORT_LAG
+    }
+    while any(len(times) < 3 for times in report_times.values()):
         if time.monotonic() >= deadline:
             return False
         time.sleep(_POLL_S)
-        for report in read():
-            seen.get(report.id, set()).add(report.at)
+        for report in read_reports():
+            report_times.get(report.id, set()).add(report.at)
     return True

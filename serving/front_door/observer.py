@@ -36,12 +36,12 @@ _log = logging.getLogger("tondo.serving")
 class Observer:
     """Counts the requests that HAProxy logs to ``log_fd`` and probes its port until closed."""
 
-    def __init__(self, host: str, port: int, clock: Clock, deployed: Deployed) -> None:
+    def __init__(self, host: str, port: int, clock: Clock, deployed_models: Deployed) -> None:
         self._id = f"door-{token_hex(8)}"
         self._connection = HTTPConnection(host, port, timeout=_TIMEOUT_S)
         self._clock = clock
         self._counts = RequestCounts()
-        self._counts.deploy(deployed)
+        self._counts.deploy(deployed_models)
         self._up: deque[tuple[int, int]] = deque(maxlen=_MAX_PERIODS)
         self._is_up = False
         self._probed_at = clock.now()
@@ -51,8 +51,8 @@ class Observer:
         self._lock = threading.Lock()
         self._closed = threading.Event()
         self._threads = [
-            threading.Thread(target=work, name="tondo:front-door", daemon=True)
-            for work in (self._read_loop, self._probe_loop)
+            threading.Thread(target=target, name="tondo:front-door", daemon=True)
+            for target in (self._read_loop, self._probe_loop)
         ]
         for thread in self._threads:
             thread.start()
@@ -123,8 +123,8 @@ class Observer:
         with self._lock:
             now = max(self._clock.now(), self._probed_at)
             if is_up:
-                continues = self._is_up and now - self._probed_at < _SUSPEND_GAP
-                self._up.append((self._up.pop()[0] if continues else now, now))
+                is_same_period = self._is_up and now - self._probed_at < _SUSPEND_GAP
+                self._up.append((self._up.pop()[0] if is_same_period else now, now))
             self._is_up, self._probed_at = is_up, now
 
 

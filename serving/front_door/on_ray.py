@@ -27,9 +27,9 @@ def prepare() -> None:
     prepare_haproxy(PublishingObserver)
 
 
-def publish_deployed(deployed: Deployed) -> None:
+def publish_deployed(deployed_models: Deployed) -> None:
     """Publishes the deployed model and chain names to all proxies."""
-    _SHARED.put(_DEPLOYED, orjson.dumps(deployed))
+    _SHARED.put(_DEPLOYED, orjson.dumps(deployed_models))
 
 
 def reports() -> list[Report]:
@@ -60,16 +60,16 @@ class PublishingObserver:
         self._thread.join()
 
     def _run(self) -> None:
-        warned = ""
+        last_warning = ""
         while not self._closed.wait(_PUBLISH_S):
             try:
                 _publish(self._observer.report())
-                if (deployed := _SHARED.get(_DEPLOYED)) and deployed != self._deployed:
-                    self._observer.deploy(orjson.loads(deployed))
-                    self._deployed = deployed
+                if (content := _SHARED.get(_DEPLOYED)) and content != self._deployed:
+                    self._observer.deploy(orjson.loads(content))
+                    self._deployed = content
             except Exception as error:  # while Ray's head is down; the next report has everything
-                if warned != str(error):
-                    warned = str(error)
+                if last_warning != str(error):
+                    last_warning = str(error)
                     _log.warning("could not publish the proxy's request counts: %s", error)
         _publish(self._observer.close())
 

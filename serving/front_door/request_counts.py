@@ -66,8 +66,8 @@ class RequestCounts:
 
         The late count is always 0, because only replicas track late requests.
         """
-        succeeded, failed = self._answered, self._failed
-        return {model: (succeeded[model], failed[model], 0) for model in {*succeeded, *failed}}
+        successes, failures = self._answered, self._failed
+        return {model: (successes[model], failures[model], 0) for model in {*successes, *failures}}
 
     def _count(
         self, status: int, state: bytes, wait_us: int, note: bytes, path: bytes, count: int

@@ -56,8 +56,8 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
         return list(range(len(columns)))
     client_columns = _require_string_list(parameters["columns"], "columns")
     if sorted(client_columns) != sorted(columns):
-        what = f"the input has the columns {', '.join(client_columns)}"
-        raise BadInput(f"{what}, but the model expects {', '.join(columns)}", _HINT)
+        message = f"the input has the columns {', '.join(client_columns)}"
+        raise BadInput(f"{message}, but the model expects {', '.join(columns)}", _HINT)
     indexes = {name: index for index, name in enumerate(client_columns)}
     return [indexes[name] for name in columns]
 

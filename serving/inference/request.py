@@ -32,13 +32,13 @@ class InferRequest:
     @property
     def rows(self) -> int:
         """The row count. Raises BadInput if the tensors have different row counts."""
-        rows: set[int] = {tensor.values.shape[0] for tensor in self.tensors.values()}
-        if len(rows) != 1:
+        row_counts: set[int] = {tensor.values.shape[0] for tensor in self.tensors.values()}
+        if len(row_counts) != 1:
             raise BadInput(
-                f"the inputs have different row counts: {sorted(rows)}",
+                f"the inputs have different row counts: {sorted(row_counts)}",
                 "Send the same number of rows in every input.",
             )
-        return rows.pop()
+        return row_counts.pop()
 
 
 def read_infer(body: bytes, json_size: bytes) -> InferRequest:
@@ -70,17 +70,19 @@ def _is_json(body: bytes) -> bool:
     return True
 
 
-def parse_infer_request(body: object, raw: RawBytes) -> InferRequest:
-    """Builds a request from parsed JSON. ``raw`` contains the binary tensor data."""
+def parse_infer_request(body: object, raw_bytes: RawBytes) -> InferRequest:
+    """Builds a request from parsed JSON. ``raw_bytes`` contains the binary tensor data."""
     if not isinstance(body, dict) or not isinstance(body.get("inputs"), list):
         raise BadInput("the body must contain a list of inputs", _FORMAT_HINT)
-    tensors = [read_tensor(item, raw) for item in body["inputs"]]
-    raw.end()
-    by_name = {tensor.name: tensor for tensor in tensors}
-    if len(by_name) < len(tensors):
+    tensors = [read_tensor(item, raw_bytes) for item in body["inputs"]]
+    raw_bytes.end()
+    tensors_by_name = {tensor.name: tensor for tensor in tensors}
+    if len(tensors_by_name) < len(tensors):
         raise BadInput("input names must be unique")
-    binary = bool(_parse_parameters(body).get("binary_data_output", False))
-    return InferRequest(_parse_id(body), by_name, binary, _parse_outputs(body, binary))
+    binary_default = bool(_parse_parameters(body).get("binary_data_output", False))
+    return InferRequest(
+        _parse_id(body), tensors_by_name, binary_default, _parse_outputs(body, binary_default)
+    )
 
 
 def _json_size(header: bytes, body_size: int) -> int:
@@ -102,12 +104,12 @@ def _parse_id(body: Mapping[str, object]) -> str:
     return request_id
 
 
-def _parse_outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
+def _parse_outputs(body: Mapping[str, object], binary_default: bool) -> dict[str, bool]:
     """Maps each requested output to its binary flag. Raises BadInput for unknown outputs."""
     outputs = body.get("outputs") or []
     if not isinstance(outputs, list):
         raise BadInput("outputs must be a list", f'Send [{{"name": "{PREDICTION}"}}].')
-    is_binary = {}
+    binary_flags = {}
     for output in outputs:
         name = output.get("name") if isinstance(output, dict) else output
         if name not in OUTPUTS:
@@ -118,8 +120,8 @@ def _parse_outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
                 "classification is not supported",
                 f"Request the output {PREDICTED_CLASS!r} to get the most probable class.",
             )
-        is_binary[name] = bool(parameters.get("binary_data", binary))
-    return is_binary
+        binary_flags[name] = bool(parameters.get("binary_data", binary_default))
+    return binary_flags
 
 
 def _parse_parameters(item: Mapping[str, object]) -> Mapping[str, object]:

@@ -40,21 +40,21 @@ def build_feature_matrix(
 
 
 def build_token_matrix(
-    tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]
+    tensors: Mapping[str, Tensor], tokenizers: Mapping[str, ReadTexts]
 ) -> NDArray[np.float32]:
     """Builds a text model's token matrix from one tensor per text column.
 
     Raises BadInput if an input is missing or unknown, or has the wrong type or length.
     """
-    names = tuple(texts)
+    names = tuple(tokenizers)
     inputs = _select_tensors(tensors, names, names, "Send one tensor for each text column.")
     rows = len(inputs[0].values)
     for tensor in inputs:
         if tensor.datatype != TEXT:
-            what = f"input {tensor.name!r} must contain strings ({TEXT}), not numbers"
-            raise BadInput(what, f"Send strings ({TEXT}).")
+            message = f"input {tensor.name!r} must contain strings ({TEXT}), not numbers"
+            raise BadInput(message, f"Send strings ({TEXT}).")
         _check_shape(tensor, rows)
-    return np.hstack([texts[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
+    return np.hstack([tokenizers[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
 
 
 def build_custom_input(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArray[Any]:
@@ -82,28 +82,30 @@ def _select_tensors(
     tensors: Mapping[str, Tensor], names: tuple[str, ...], valid_names: Sequence[str], hint: str
 ) -> list[Tensor]:
     """Returns the named tensors in order. Raises BadInput for missing or unknown inputs."""
-    unknown = [name for name in tensors if name not in names]
-    if unknown:
-        raise BadInput(f"unknown input {unknown[0]!r}", suggest_names(unknown[0], valid_names))
-    missing = [name for name in names if name not in tensors]
-    if missing:
-        raise BadInput(f"input {missing[0]!r} is missing", hint)
+    unknown_names = [name for name in tensors if name not in names]
+    if unknown_names:
+        raise BadInput(
+            f"unknown input {unknown_names[0]!r}", suggest_names(unknown_names[0], valid_names)
+        )
+    missing_names = [name for name in names if name not in tensors]
+    if missing_names:
+        raise BadInput(f"input {missing_names[0]!r} is missing", hint)
     return [tensors[name] for name in names]
 
 
-def _check_shape(tensor: Tensor, rows: int) -> None:
-    if not rows or tensor.values.shape not in ((rows,), (rows, 1)):
+def _check_shape(tensor: Tensor, row_count: int) -> None:
+    if not row_count or tensor.values.shape not in ((row_count,), (row_count, 1)):
         raise BadInput(
             f"input {tensor.name!r} has invalid shape {list(tensor.values.shape)}",
-            f"Send the shape [{rows or 'rows'}] for all columns.",
+            f"Send the shape [{row_count or 'rows'}] for all columns.",
         )
 
 
-def _check_lists(tensor: Tensor, rows: int) -> None:
-    if not rows or tensor.values.ndim < 2 or len(tensor.values) != rows:
+def _check_lists(tensor: Tensor, row_count: int) -> None:
+    if not row_count or tensor.values.ndim < 2 or len(tensor.values) != row_count:
         raise BadInput(
             f"input {tensor.name!r} has invalid shape {list(tensor.values.shape)}",
-            f"Send one list for each row, in the shape [{rows or 'rows'}, length].",
+            f"Send one list for each row, in the shape [{row_count or 'rows'}, length].",
         )
 
 
@@ -136,8 +138,8 @@ def _stack_columns(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
 def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
     """Returns a tensor's values. Raises BadInput if it has the wrong type."""
     if (tensor.datatype == TEXT) != is_text:
-        numbers, texts = "numbers", f"strings ({TEXT})"
-        actual, expected = (numbers, texts) if is_text else (texts, numbers)
+        number_type, string_type = "numbers", f"strings ({TEXT})"
+        actual, expected = (number_type, string_type) if is_text else (string_type, number_type)
         raise BadInput(
             f"input {tensor.name!r} must contain {expected}, not {actual}", f"Send {expected}."
         )
@@ -148,9 +150,9 @@ def _encode_column(tensor: Tensor, codes: Mapping[str, int] | None) -> NDArray[A
     values = _typed_values(tensor, codes is not None)
     if codes is None:
         return values
-    code = category_encoder(codes)
-    encoded = (code(text) for text in values.ravel())
-    return np.array([np.nan if each is None else each for each in encoded])
+    encode = category_encoder(codes)
+    encoded_values = (encode(text) for text in values.ravel())
+    return np.array([np.nan if code is None else code for code in encoded_values])
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,9 +57,11 @@ def table_to_request(shape: RequestShape, table: pa.Table) -> Request:
     first invalid column.
     """
     names = [field.name for field in (*shape.keys, *shape.fields)]
-    unknown = [name for name in table.column_names if name not in names]
-    if unknown:
-        raise BadInput(f"unknown column {unknown[0]!r}", suggest_names(unknown[0], names))
+    unknown_names = [name for name in table.column_names if name not in names]
+    if unknown_names:
+        raise BadInput(
+            f"unknown column {unknown_names[0]!r}", suggest_names(unknown_names[0], names)
+        )
     _check_unique_columns(table)
     entities, request = _to_records(shape.keys, table), _to_records(shape.fields, table)
     return Request(tuple(map(Row, entities, request)), _parse_request_time(table))
@@ -85,9 +87,9 @@ def table_to_tensors(table: pa.Table) -> dict[str, Tensor]:
             raise BadInput(
                 f"column {name!r} has unsupported type {column.type}", "Send numbers or strings."
             )
-        is_plain = pa.types.is_floating(column.type) or pa.types.is_integer(column.type)
+        is_numeric = pa.types.is_floating(column.type) or pa.types.is_integer(column.type)
         # Casting takes ten times as long as everything else, so it is avoided.
-        values = (column if is_plain else column.cast(pa.float64())).to_numpy()
+        values = (column if is_numeric else column.cast(pa.float64())).to_numpy()
         tensors[name] = Tensor(name, "FP64", values)
     return tensors
 
@@ -152,16 +154,16 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
     return values
 
 
-def _shares_buffers(arrow: pa.DataType) -> bool:
+def _shares_buffers(arrow_type: pa.DataType) -> bool:
     """Whether an Arrow type lets multiple values reference the same bytes."""
-    return bool(pa.types.is_dictionary(arrow) or pa.types.is_string_view(arrow))
+    return bool(pa.types.is_dictionary(arrow_type) or pa.types.is_string_view(arrow_type))
 
 
 def _read_strings(name: str, column: pa.ChunkedArray) -> list[str | None]:
     if _shares_buffers(column.type):
         _check_string_size(name, column)
-    texts: list[str | None] = column.to_pylist()
-    return texts
+    strings: list[str | None] = column.to_pylist()
+    return strings
 
 
 def _check_string_size(name: str, column: pa.ChunkedArray) -> None:
@@ -184,9 +186,11 @@ def _decoded_dictionary_size(chunk: pa.DictionaryArray) -> int:
 
 def _size_of_views(chunk: pa.Array) -> int:
     """Sums a string view array's lengths, stored in the first 4 bytes of each 16-byte view."""
-    non_null = chunk.drop_null()
-    views = np.frombuffer(non_null.buffers()[1], "<i4").reshape(-1, 4)
-    return int(views[non_null.offset : non_null.offset + len(non_null), 0].sum(dtype=np.int64))
+    valid_values = chunk.drop_null()
+    views = np.frombuffer(valid_values.buffers()[1], "<i4").reshape(-1, 4)
+    return int(
+        views[valid_values.offset : valid_values.offset + len(valid_values), 0].sum(dtype=np.int64)
+    )
 
 
 _VERSION, _HEADER_TYPE, _HEADER, _CUSTOM = 0, 1, 2, 4

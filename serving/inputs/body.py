@@ -61,12 +61,12 @@ def read_request(body: object) -> Request:
         return body
     if type(body) is not dict:
         raise BadInput("the body must be a JSON object", _FORMAT_HINT)
-    at = parse_time(body["at"], '"at"') if "at" in body else None
+    timestamp = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
         _reject_unknown_fields(body, ("rows", "at"))
-        return Request(_parse_rows(body["rows"]), at)
+        return Request(_parse_rows(body["rows"]), timestamp)
     _reject_unknown_fields(body, _TOP_LEVEL_KEYS)
-    return Request((_parse_row(body),), at)
+    return Request((_parse_row(body),), timestamp)
 
 
 def _parse_rows(rows: object) -> tuple[Row, ...]:
@@ -95,13 +95,13 @@ def _parse_row(row: dict[str, object]) -> Row:
 
 
 def _read_object(row: dict[str, object], name: str) -> Mapping[str, object]:
-    part = row.get(name, _EMPTY)
-    if not isinstance(part, dict):
+    value = row.get(name, _EMPTY)
+    if not isinstance(value, dict):
         raise BadInput(f'"{name}" must be a JSON object', _FORMAT_HINT)
-    return part
+    return value
 
 
-def _reject_unknown_fields(fields: dict[str, object], allowed: tuple[str, ...]) -> None:
+def _reject_unknown_fields(fields: dict[str, object], allowed_names: tuple[str, ...]) -> None:
     for name in fields:
-        if name not in allowed:
-            raise BadInput(f"unknown field {name!r}", suggest_names(name, allowed))
+        if name not in allowed_names:
+            raise BadInput(f"unknown field {name!r}", suggest_names(name, allowed_names))

@@ -45,32 +45,32 @@ class Degradation:
 NONE = Degradation()
 
 
-def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradation:
+def degradation_of(outputs: Sequence[str], rows: Sequence[Served]) -> Degradation:
     """Returns a response's degradation, using the worst row for each feature."""
-    if isinstance(served, ServedBatch):
+    if isinstance(rows, ServedBatch):
         return NONE
-    degraded = [row for row in served if not row.is_plain and _is_degraded(row)]
-    if not degraded:
+    degraded_rows = [row for row in rows if not row.is_plain and _is_degraded(row)]
+    if not degraded_rows:
         return NONE
     features: dict[str, str] = {}
-    for row in degraded:
+    for row in degraded_rows:
         _collect_problems(outputs, row, features)
     level = max(_LEVEL[problem] for problem in features.values())
     return Degradation(
-        level, features, snapshot=_oldest_snapshot_time(degraded) if level == 3 else 0
+        level, features, snapshot=_oldest_snapshot_time(degraded_rows) if level == 3 else 0
     )
 
 
-def _oldest_snapshot_time(served: Sequence[Served]) -> int:
+def _oldest_snapshot_time(rows: Sequence[Served]) -> int:
     timestamps = [
-        row.at - age for row in served for tier, age in row.tiers.values() if tier == "snapshot"
+        row.at - age for row in rows for tier, age in row.tiers.values() if tier == "snapshot"
     ]
     return min(timestamps, default=0)
 
 
-def has_no_features(served: Sequence[Served]) -> bool:
+def has_no_features(rows: Sequence[Served]) -> bool:
     """Whether every row's store reads failed, leaving features that have no default."""
-    return all(not row.positions and _has_unfilled_error(row) for row in served)
+    return all(not row.positions and _has_unfilled_error(row) for row in rows)
 
 
 def _has_unfilled_error(row: Served) -> bool:

@@ -53,26 +53,28 @@ def field(name: str, dtype: str) -> Field:
     return Field(name, dtype, frozenset({*kinds, type(None)}), convert)
 
 
-def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -> dict[str, object]:
+def read_fields(
+    fields: Sequence[Field], row: Mapping[str, object], label: str
+) -> dict[str, object]:
     """Returns the expected fields of ``row``. Raises BadInput for the first invalid one.
 
-    ``what`` is the term for a field in messages, such as ``entity key``.
+    ``label`` is the term for a field in messages, such as ``entity key``.
     """
     values: dict[str, object] = {}
-    for expected in fields:
+    for spec in fields:
         try:
-            value = row[expected.name]
+            value = row[spec.name]
         except KeyError:
-            raise _missing_field_error(expected, row, what) from None
-        if type(value) not in expected.kinds:
+            raise _missing_field_error(spec, row, label) from None
+        if type(value) not in spec.kinds:
             if value == value:
-                raise _wrong_type_error(expected, value, what)
+                raise _wrong_type_error(spec, value, label)
             value = None  # pandas uses NaN for missing values of any type
-        if expected.convert is not None and value is not None:
-            value = _convert(expected, value, what)
-        values[expected.name] = value
+        if spec.convert is not None and value is not None:
+            value = _convert(spec, value, label)
+        values[spec.name] = value
     if len(row) != len(values):
-        raise _unknown_field_error(fields, row, what)
+        raise _unknown_field_error(fields, row, label)
     return values
 
 
@@ -96,18 +98,18 @@ def _is_plain(field: Field, values: Sequence[object]) -> bool:
     return kinds <= _PLAIN.get(field.dtype, set())
 
 
-def parse_time(text: object, what: str = "time") -> int:
+def parse_time(text: object, label: str = "time") -> int:
     """Converts an RFC 3339 time to UTC µs. Raises BadInput if it has no offset."""
-    timestamp = _parse_datetime(text, what)
+    timestamp = _parse_datetime(text, label)
     if timestamp.tzinfo is None:
         raise BadInput(
-            f"{what} {text!r} has no UTC offset",
+            f"{label} {text!r} has no UTC offset",
             "Add the offset: 2013-11-02T17:05:00Z or 2013-11-02T12:05:00-05:00.",
         )
     try:
         timestamp.astimezone(UTC)
     except OverflowError:
-        raise BadInput(f"{what} {text!r} must be within the years 1 to 9999 in UTC") from None
+        raise BadInput(f"{label} {text!r} must be within the years 1 to 9999 in UTC") from None
     since_epoch = timestamp - EPOCH
     return (
         since_epoch.days * 86_400 + since_epoch.seconds
@@ -130,12 +132,12 @@ def suggest_names(name: str, valid_names: Sequence[str]) -> str:
     return "Known names: " + ", ".join(sorted(valid_names)[:12]) + "."
 
 
-def _parse_datetime(text: object, what: str) -> datetime:
+def _parse_datetime(text: object, label: str) -> datetime:
     try:
         return datetime.fromisoformat(text)  # type: ignore[arg-type]
     except (TypeError, ValueError):
         raise BadInput(
-            f"{what} {text!r} is not a timestamp", f"Send {_EXAMPLES['time']}."
+            f"{label} {text!r} is not a timestamp", f"Send {_EXAMPLES['time']}."
         ) from None
 
 
@@ -147,20 +149,20 @@ def _type_rule(dtype: str) -> tuple[tuple[type, ...], Convert | None]:
     return _SCALARS[dtype]
 
 
-def _list_converter(item: str) -> Convert:
-    check = field("item", item)
-    return lambda values: [_convert_item(check, value) for value in values]  # type: ignore[attr-defined]
+def _list_converter(item_type: str) -> Convert:
+    spec = field("item", item_type)
+    return lambda values: [_convert_item(spec, value) for value in values]  # type: ignore[attr-defined]
 
 
-def _map_converter(item: str) -> Convert:
-    check = field("entry", item)
-    return lambda values: {k: _convert_item(check, v) for k, v in values.items()}  # type: ignore[attr-defined]
+def _map_converter(item_type: str) -> Convert:
+    spec = field("entry", item_type)
+    return lambda values: {k: _convert_item(spec, v) for k, v in values.items()}  # type: ignore[attr-defined]
 
 
-def _convert_item(check: Field, value: object) -> object:
-    if type(value) not in check.kinds:
-        raise BadInput(f"invalid {check.name}: got {_json_name(value)}")
-    return check.convert(value) if check.convert is not None and value is not None else value
+def _convert_item(spec: Field, value: object) -> object:
+    if type(value) not in spec.kinds:
+        raise BadInput(f"invalid {spec.name}: got {_json_name(value)}")
+    return spec.convert(value) if spec.convert is not None and value is not None else value
 
 
 def _check_int64(value: object) -> object:
@@ -186,40 +188,42 @@ _PLAIN = {"str": {str, type(None)}, "bool": {bool, type(None)}, "float": {float,
 """The JSON types of values that need no conversion."""
 
 
-def _convert(expected: Field, value: object, what: str) -> object:
-    assert expected.convert is not None
+def _convert(spec: Field, value: object, label: str) -> object:
+    assert spec.convert is not None
     try:
-        return expected.convert(value)
+        return spec.convert(value)
     except (BadInput, OverflowError) as error:
         reason = error.what if isinstance(error, BadInput) else str(error)
-        hint = (error.hint if isinstance(error, BadInput) else "") or _type_hint(expected)
-        raise BadInput(f"{what} {expected.name!r}: {reason}", hint) from None
+        hint = (error.hint if isinstance(error, BadInput) else "") or _type_hint(spec)
+        raise BadInput(f"{label} {spec.name!r}: {reason}", hint) from None
 
 
-def _type_hint(expected: Field) -> str:
-    example = _EXAMPLES.get(expected.dtype, "a JSON value")
-    return f"Send {example}: {expected.name} is of type {expected.dtype}."
+def _type_hint(spec: Field) -> str:
+    example = _EXAMPLES.get(spec.dtype, "a JSON value")
+    return f"Send {example}: {spec.name} is of type {spec.dtype}."
 
 
 def _json_name(value: object) -> str:
     return _JSON_NAMES.get(type(value), type(value).__name__)
 
 
-def _wrong_type_error(expected: Field, value: object, what: str) -> BadInput:
-    if expected.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
+def _wrong_type_error(spec: Field, value: object, label: str) -> BadInput:
+    if spec.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
         # The JSON parser turns such integers into floats.
-        return BadInput(f"{what} {expected.name!r} exceeds 64 bits", _type_hint(expected))
-    return BadInput(f"{what} {expected.name!r} is {_json_name(value)}", _type_hint(expected))
+        return BadInput(f"{label} {spec.name!r} exceeds 64 bits", _type_hint(spec))
+    return BadInput(f"{label} {spec.name!r} is {_json_name(value)}", _type_hint(spec))
 
 
-def _missing_field_error(expected: Field, row: Mapping[str, object], what: str) -> BadInput:
+def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> BadInput:
     names = list(row) if len(row) <= _MAX_CANDIDATES else []
-    matches = get_close_matches(expected.name, names, n=1, cutoff=0.6)
+    matches = get_close_matches(spec.name, names, n=1, cutoff=0.6)
     suggestion = f" The request has {matches[0]!r} instead." if matches else ""
-    return BadInput(f"{what} {expected.name!r} is missing", _type_hint(expected) + suggestion)
+    return BadInput(f"{label} {spec.name!r} is missing", _type_hint(spec) + suggestion)
 
 
-def _unknown_field_error(fields: Sequence[Field], row: Mapping[str, object], what: str) -> BadInput:
-    field_names = [expected.name for expected in fields]
+def _unknown_field_error(
+    fields: Sequence[Field], row: Mapping[str, object], label: str
+) -> BadInput:
+    field_names = [spec.name for spec in fields]
     name = next(name for name in row if name not in field_names)
-    return BadInput(f"unknown {what} {name!r}", suggest_names(name, field_names))
+    return BadInput(f"unknown {label} {name!r}", suggest_names(name, field_names))

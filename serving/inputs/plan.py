@@ -63,18 +63,18 @@ class RequestShape:
         }
 
     def _validate_row(self, row: Row) -> dict[str, object]:
-        merged = read_fields(self.keys, row.entities, "entity key")
-        request = self._without_shared(row.request, merged) if self.shared else row.request
-        merged.update(read_fields(self.fields, request, "request field"))
-        return merged
+        merged_row = read_fields(self.keys, row.entities, "entity key")
+        request = self._without_shared(row.request, merged_row) if self.shared else row.request
+        merged_row.update(read_fields(self.fields, request, "request field"))
+        return merged_row
 
     def _without_shared(
         self, request: Mapping[str, object], keys: Mapping[str, object]
     ) -> Mapping[str, object]:
         """Drops fields that repeat an entity key. Raises BadInput if the values conflict."""
-        repeated = [key for key in self.shared if key.name in request]
-        values = {key.name: request[key.name] for key in repeated}
-        for name, value in read_fields(repeated, values, "request field").items():
+        repeated_keys = [key for key in self.shared if key.name in request]
+        values = {key.name: request[key.name] for key in repeated_keys}
+        for name, value in read_fields(repeated_keys, values, "request field").items():
             if value != keys[name]:
                 raise BadInput(
                     f"{name!r} has conflicting values as an entity key and as a request field",
@@ -118,7 +118,9 @@ def format_rfc3339(timestamp: int) -> str:
 _UNKNOWN = (None, None)
 
 
-def provenance(plan: RequestShape, served: Served, query_time: int) -> dict[str, ServedProvenance]:
+def provenance(
+    plan: RequestShape, feature_row: Served, query_time: int
+) -> dict[str, ServedProvenance]:
     """Returns each feature's value and state, and where and when it was read.
 
     ``tier`` is the cache or store that served the value. ``age_s`` is the number of seconds since
@@ -126,10 +128,10 @@ def provenance(plan: RequestShape, served: Served, query_time: int) -> dict[str,
     """
     positions = {
         role: position_data(position.version, position.cut, position.offsets)
-        for role, position in served.positions.items()
+        for role, position in feature_row.positions.items()
     }
-    values = plan.named(served.values)
-    tiers = {role: (tier, age / SECOND) for role, (tier, age) in served.tiers.items()}
+    values = plan.named(feature_row.values)
+    tiers = {role: (tier, age / SECOND) for role, (tier, age) in feature_row.tiers.items()}
     return {
         name: {
             "value": values[name],
@@ -141,7 +143,7 @@ def provenance(plan: RequestShape, served: Served, query_time: int) -> dict[str,
             "age_s": tiers.get(role, _UNKNOWN)[1],
         }
         for name, role, state, substitute in zip(
-            plan.outputs, plan.roles, served.states, served.substitutes, strict=True
+            plan.outputs, plan.roles, feature_row.states, feature_row.substitutes, strict=True
         )
     }
 

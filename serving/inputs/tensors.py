@@ -52,26 +52,26 @@ class RawBytes:
 
     def take(self, size: int, name: str) -> memoryview:
         """Consumes the next ``size`` bytes. Raises BadInput if the data is truncated."""
-        piece = self._content[self._at : self._at + size]
-        if len(piece) < size:
+        chunk = self._content[self._at : self._at + size]
+        if len(chunk) < size:
             raise BadInput(
-                f"input {name!r} needs {size:,} bytes, but only {len(piece):,} are left",
+                f"input {name!r} needs {size:,} bytes, but only {len(chunk):,} are left",
                 "Set binary_data_size to the number of bytes after the JSON.",
             )
         self._at += size
-        return piece
+        return chunk
 
     def end(self) -> None:
         """Raises BadInput if any bytes remain unread."""
-        remaining = len(self._content) - self._at
-        if remaining:
+        unread_bytes = len(self._content) - self._at
+        if unread_bytes:
             raise BadInput(
-                f"{remaining:,} unexpected bytes after the last tensor",
+                f"{unread_bytes:,} unexpected bytes after the last tensor",
                 "Set binary_data_size for each binary input.",
             )
 
 
-def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
+def read_tensor(tensor: object, cursor: RawBytes) -> Tensor:
     """Parses one tensor from a request's ``inputs``. Raises BadInput if it is invalid."""
     if not isinstance(tensor, dict) or not isinstance(tensor.get("name"), str):
         raise BadInput(
@@ -87,21 +87,23 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
     parameters = tensor["parameters"] if isinstance(tensor.get("parameters"), dict) else {}
     size = parameters.get("binary_data_size")
     if datatype == TEXT:
-        texts = tensor.get("data") if size is None else _unpack_strings(name, shape[0], size, raw)
-        return Tensor(name, datatype, _from_strings(name, shape, texts))
+        strings = (
+            tensor.get("data") if size is None else _unpack_strings(name, shape[0], size, cursor)
+        )
+        return Tensor(name, datatype, _from_strings(name, shape, strings))
     if size is not None:
         return Tensor(
-            name, datatype, _from_bytes(name, DATATYPES[datatype], shape, size, raw), parameters
+            name, datatype, _from_bytes(name, DATATYPES[datatype], shape, size, cursor), parameters
         )
     if "data" not in tensor:
         raise BadInput(f"input {name!r} has no data", "Send data, or binary_data_size and bytes.")
     return Tensor(name, datatype, _from_json(name, datatype, shape, tensor["data"]), parameters)
 
 
-def text_array(texts: Sequence[object]) -> NDArray[np.object_]:
+def text_array(strings: Sequence[object]) -> NDArray[np.object_]:
     """Returns an object array of strings, so that NumPy does not pad them to one width."""
-    array = np.empty(len(texts), object)
-    array[:] = texts
+    array = np.empty(len(strings), object)
+    array[:] = strings
     return array
 
 
@@ -109,14 +111,14 @@ def raw_bytes(tensor: Tensor) -> bytes:
     """Serializes a tensor's values. Null strings are encoded as empty strings."""
     if tensor.datatype != TEXT:
         return tensor.values.tobytes()
-    encoded = ((text or "").encode() for text in tensor.values.ravel())
-    return b"".join(part for text in encoded for part in (_LENGTH.pack(len(text)), text))
+    byte_strings = ((text or "").encode() for text in tensor.values.ravel())
+    return b"".join(part for text in byte_strings for part in (_LENGTH.pack(len(text)), text))
 
 
-def _unpack_strings(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
+def _unpack_strings(name: str, rows: int, size: object, cursor: RawBytes) -> list[bytes]:
     if type(size) is not int or size < 0:
         raise BadInput(f"input {name!r} has invalid binary_data_size {size!r}")
-    content, offset = raw.take(size, name), 0
+    content, offset = cursor.take(size, name), 0
     strings: list[bytes] = []
     while offset + _LENGTH.size <= size and len(strings) < rows:
         start = offset + _LENGTH.size
@@ -140,22 +142,22 @@ def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np
     rows = data if isinstance(data, list) else [data]
     rows = [row[0] if isinstance(row, list) and len(row) == 1 else row for row in rows]
     try:
-        texts = [row.decode() if isinstance(row, bytes) else row for row in rows]
+        strings = [row.decode() if isinstance(row, bytes) else row for row in rows]
     except UnicodeDecodeError:
         raise BadInput(
             f"input {name!r} has strings that are not UTF-8", "Encode binary data as base64."
         ) from None
-    if len(texts) != shape[0] or not set(map(type, texts)) <= {str, type(None)}:
+    if len(strings) != shape[0] or not set(map(type, strings)) <= {str, type(None)}:
         raise BadInput(
             f"input {name!r} must contain exactly {shape[0]:,} strings",
             "Send one string or null per row.",
         )
-    return text_array(texts).reshape(shape)
+    return text_array(strings).reshape(shape)
 
 
 def _parse_shape(name: str, shape: Any) -> tuple[int, ...]:
-    is_shape = isinstance(shape, list) and 0 < len(shape) <= _MAX_RANK
-    if not is_shape or not all(type(size) is int and size > 0 for size in shape):
+    is_valid = isinstance(shape, list) and 0 < len(shape) <= _MAX_RANK
+    if not is_valid or not all(type(size) is int and size > 0 for size in shape):
         raise BadInput(
             f"input {name!r} has invalid shape {shape!r}",
             "Send positive dimensions, such as [3, 5].",
@@ -168,7 +170,7 @@ def _parse_shape(name: str, shape: Any) -> tuple[int, ...]:
 
 
 def _from_bytes(
-    name: str, dtype: np.dtype[Any], shape: tuple[int, ...], size: object, raw: RawBytes
+    name: str, dtype: np.dtype[Any], shape: tuple[int, ...], size: object, cursor: RawBytes
 ) -> NDArray[Any]:
     expected_size = math.prod(shape) * dtype.itemsize
     if type(size) is not int or size != expected_size:
@@ -176,7 +178,7 @@ def _from_bytes(
             f"input {name!r} has binary_data_size {size!r}, but its shape needs "
             f"{expected_size:,} bytes"
         )
-    return np.frombuffer(raw.take(expected_size, name), dtype).reshape(shape)
+    return np.frombuffer(cursor.take(expected_size, name), dtype).reshape(shape)
 
 
 def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -> NDArray[Any]:
@@ -221,14 +223,14 @@ def _collect_types(data: list[Any], depth: int) -> set[type]:
     """Returns the set of value types, recursing into nested lists up to ``depth``."""
     kinds = set(map(type, data))
     if depth > 1 and list in kinds:
-        inner = (_collect_types(part, depth - 1) for part in data if type(part) is list)
-        kinds = (kinds - {list}).union(*inner)
+        nested_types = (_collect_types(item, depth - 1) for item in data if type(item) is list)
+        kinds = (kinds - {list}).union(*nested_types)
     return kinds
 
 
 def _restore_exact_integers(data: list[object], values: NDArray[Any]) -> NDArray[Any]:
-    exact = np.array(data, object)
-    return exact if all(type(value) is int for value in exact.flat) else values
+    exact_values = np.array(data, object)
+    return exact_values if all(type(value) is int for value in exact_values.flat) else values
 
 
 def _cast(name: str, datatype: str, values: NDArray[Any]) -> NDArray[Any]:

@@ -129,27 +129,27 @@ class ModelCache:
         entry = self._entries.get(key)
         return None if entry is None else entry.model
 
-    def fits(self, desired: DesiredModel) -> bool:
+    def fits(self, spec: DesiredModel) -> bool:
         """Whether the model is in memory, or fits without evicting another."""
-        return desired.key in self._entries or self._resident + desired.bytes <= self._budget
+        return spec.key in self._entries or self._resident + spec.bytes <= self._budget
 
-    def load(self, desired: DesiredModel) -> Future[LoadedModel]:
+    def load(self, spec: DesiredModel) -> Future[LoadedModel]:
         """Loads a model if necessary. All callers share the future, so never cancel it.
 
         Load errors are cached for a backoff period. The future fails with Overloaded if pinned and
         in-use models leave too little memory.
         """
         with self._condition:
-            entry = self._entries.get(desired.key)
+            entry = self._entries.get(spec.key)
             if entry is not None:
                 return _completed_future(entry.model)
-            failure = self._failed.get(desired.key)
+            failure = self._failed.get(spec.key)
             # If the clock was set back, the remaining time can exceed the pause. Try again then.
             if failure and 0 < failure.until - self._clock.now() <= failure.pause:
                 return _failed_future(failure.error)
-            if desired.key not in self._loading:
-                self._loading[desired.key] = self._threads.submit(self._loaded, desired)
-            return self._loading[desired.key]
+            if spec.key not in self._loading:
+                self._loading[spec.key] = self._threads.submit(self._loaded, spec)
+            return self._loading[spec.key]
 
     async def loaded(self, desired: DesiredModel) -> LoadedModel:
         """Loads a model asynchronously. Canceling the call does not affect other callers."""
@@ -157,21 +157,21 @@ class ModelCache:
 
     def failure(self, key: str) -> BaseException | None:
         """Returns the error from a model's last load attempt, or None if it did not fail."""
-        failed = self._failed.get(key)
-        return None if failed is None else failed.error
+        failure = self._failed.get(key)
+        return None if failure is None else failure.error
 
     def keep(self, keys: Collection[str], pinned: Collection[str] = ()) -> None:
         """Removes all models except ``keys``, and protects ``pinned`` ones from eviction."""
         with self._condition:
             self._pinned = frozenset(pinned)
-            obsolete = self._entries.keys() - frozenset(keys)
-            for key in obsolete:
+            obsolete_keys = self._entries.keys() - frozenset(keys)
+            for key in obsolete_keys:
                 self._remove(key)
             self._queue = [item for item in self._queue if self._is_current(item[2])]
             heapq.heapify(self._queue)
             for key in self._failed.keys() - frozenset(keys):
                 del self._failed[key]
-        if obsolete:
+        if obsolete_keys:
             self._released()
 
     def counts(self) -> CacheCounts:
@@ -191,33 +191,33 @@ class ModelCache:
         """Stops loading models."""
         self._threads.shutdown(cancel_futures=True)
 
-    def _loaded(self, desired: DesiredModel) -> LoadedModel:
+    def _loaded(self, spec: DesiredModel) -> LoadedModel:
         try:
-            self._reserve(desired.bytes)
+            self._reserve(spec.bytes)
             if self._dropped_bytes * _RELEASES_PER_TURNOVER >= self._budget:
                 self._dropped_bytes = 0
                 self._released()
             try:
-                started = self._timer()
-                model = self._load(desired)
-                cost = (self._timer() - started) / 1_000
+                start_ns = self._timer()
+                model = self._load(spec)
+                cost = (self._timer() - start_ns) / 1_000
             except BaseException as error:
-                self._record_failure(desired, error)
+                self._record_failure(spec, error)
                 raise
-            weakref.finalize(model, self._free, desired.bytes).atexit = False
-            self._insert(desired, model, cost)
+            weakref.finalize(model, self._free, spec.bytes).atexit = False
+            self._insert(spec, model, cost)
             return model
         finally:
             with self._condition:
-                self._loading.pop(desired.key, None)
+                self._loading.pop(spec.key, None)
 
-    def _insert(self, desired: DesiredModel, model: LoadedModel, cost: float) -> None:
+    def _insert(self, spec: DesiredModel, model: LoadedModel, cost: float) -> None:
         with self._condition:
             self._loads += 1
-            self._failed.pop(desired.key, None)
-            density = cost / desired.bytes
-            entry = _Entry(desired.key, model, desired.bytes, density, self._floor)
-            self._entries[desired.key] = entry
+            self._failed.pop(spec.key, None)
+            cost_per_byte = cost / spec.bytes
+            entry = _Entry(spec.key, model, spec.bytes, cost_per_byte, self._floor)
+            self._entries[spec.key] = entry
             heapq.heappush(self._queue, (entry.value, next(self._number), entry))
             # A load that waits for room may evict this model.
             self._condition.notify_all()
@@ -225,9 +225,9 @@ class ModelCache:
     def _reserve(self, size: int) -> None:
         """Reserves memory for a model, evicting other models if necessary."""
         with self._condition:
-            pinned = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
+            pinned_bytes = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
             # Nothing is evicted for a model that would not fit anyway.
-            if pinned + size > self._budget or not self._make_room(size):
+            if pinned_bytes + size > self._budget or not self._make_room(size):
                 self._refusals += 1
                 raise Overloaded(
                     f"not enough memory for a model of {size:,} bytes: {self._resident:,} of "
@@ -256,9 +256,9 @@ class ModelCache:
 
     def _evict(self) -> bool:
         """Evicts the lowest-value model. Returns False if no model can be evicted."""
-        pinned: list[tuple[float, int, _Entry]] = []
-        victim = self._pop_victim(pinned)
-        for item in pinned:
+        pinned_items: list[tuple[float, int, _Entry]] = []
+        victim = self._pop_victim(pinned_items)
+        for item in pinned_items:
             heapq.heappush(self._queue, item)
         if victim is None:
             return False
@@ -266,18 +266,18 @@ class ModelCache:
         self._evictions += 1
         return True
 
-    def _pop_victim(self, pinned: list[tuple[float, int, _Entry]]) -> str | None:
+    def _pop_victim(self, pinned_items: list[tuple[float, int, _Entry]]) -> str | None:
         """Pops the lowest-value unpinned model and returns its key."""
         while self._queue:
-            value, number, entry = heapq.heappop(self._queue)
+            priority, sequence, entry = heapq.heappop(self._queue)
             if not self._is_current(entry):
                 continue
             if entry.key in self._pinned:
-                pinned.append((value, number, entry))
-            elif entry.value > value:  # used since it was queued
-                heapq.heappush(self._queue, (entry.value, number, entry))
+                pinned_items.append((priority, sequence, entry))
+            elif entry.value > priority:  # used since it was queued
+                heapq.heappush(self._queue, (entry.value, sequence, entry))
             else:
-                self._floor = max(self._floor, value)
+                self._floor = max(self._floor, priority)
                 return entry.key
         return None
 
@@ -295,16 +295,16 @@ class ModelCache:
             self._resident -= size
             self._condition.notify_all()
 
-    def _record_failure(self, desired: DesiredModel, error: BaseException) -> None:
+    def _record_failure(self, spec: DesiredModel, error: BaseException) -> None:
         """Records a load failure and applies exponential backoff."""
         with self._condition:
             self._failures += 1
-            self._cached -= desired.bytes
-            self._free(desired.bytes)
-            previous = self._failed.get(desired.key)
-            backoff = min(previous.pause * 2, _MAX_BACKOFF) if previous else _MIN_BACKOFF
+            self._cached -= spec.bytes
+            self._free(spec.bytes)
+            last_failure = self._failed.get(spec.key)
+            backoff = min(last_failure.pause * 2, _MAX_BACKOFF) if last_failure else _MIN_BACKOFF
             retry_at = self._clock.now() + backoff
-            self._failed[desired.key] = _Failure(copy.copy(error), backoff, retry_at)
+            self._failed[spec.key] = _Failure(copy.copy(error), backoff, retry_at)
 
 
 def _completed_future(model: LoadedModel) -> Future[LoadedModel]:
@@ -326,41 +326,39 @@ _EVENTS = ("hits", "loads", "failures", "refusals", "evictions")
 class ModelMemoryMetrics:
     """Exports the model cache's event counts, model count and memory usage."""
 
-    def __init__(self, counts: Callable[[], CacheCounts], exporter: MetricsExporter) -> None:
-        self._counts = counts
+    def __init__(self, get_counts: Callable[[], CacheCounts], exporter: MetricsExporter) -> None:
+        self._counts = get_counts
         self._exporter = exporter
         self._before = CacheCounts()
 
     def flush(self) -> None:
         """Exports the events since the last flush, and the current size."""
-        now, before = self._counts(), self._before
-        self._before = now
+        counts, last_counts = self._counts(), self._before
+        self._before = counts
         for event in _EVENTS:
-            amount = getattr(now, event) - getattr(before, event)
-            if amount:
-                self._exporter.count("tondo_model_cache_total", amount, {"event": event})
-        self._exporter.level("tondo_models_loaded", now.models)
-        self._exporter.level("tondo_model_bytes", now.bytes)
+            delta = getattr(counts, event) - getattr(last_counts, event)
+            if delta:
+                self._exporter.count("tondo_model_cache_total", delta, {"event": event})
+        self._exporter.level("tondo_models_loaded", counts.models)
+        self._exporter.level("tondo_model_bytes", counts.bytes)
 
 
-async def load_within_deadline(
-    models: ModelCache, desired: DesiredModel
-) -> LoadedModel | Unavailable:
+async def load_within_deadline(models: ModelCache, spec: DesiredModel) -> LoadedModel | Unavailable:
     """Returns the loaded model, or the load error. Raises DeadlinePassed on timeout."""
     remaining_us = current_deadline().left()
     try:
         async with asyncio.timeout(None if remaining_us > DAY else remaining_us / SECOND):
-            return await models.loaded(desired)
+            return await models.loaded(spec)
     except TimeoutError:
         raise DeadlinePassed(
-            f"model {desired.name!r} was not loaded before the request deadline",
+            f"model {spec.name!r} was not loaded before the request deadline",
             "The model is still loading. Try again shortly.",
         ) from None
     except Overloaded as error:
         return error
     except Exception as error:
         return Unavailable(
-            f"model {desired.name!r} failed to load: {format_error_reason(error).splitlines()[0]}",
+            f"model {spec.name!r} failed to load: {format_error_reason(error).splitlines()[0]}",
             "Run tondo why Deployment/… for the reason.",
         )
 

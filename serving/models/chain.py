@@ -43,32 +43,32 @@ class Part:
 
 
 def _all_match(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
-    return all(_matches(values.get(name), allowed) for name, allowed in conditions.items())
+    return all(_matches(values.get(name), condition) for name, condition in conditions.items())
 
 
-def is_range(allowed: Sequence[Any]) -> bool:
+def is_range(condition: Sequence[Any]) -> bool:
     """Whether a condition is a numeric ``[min, max]`` range."""
-    return len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed)
+    return len(condition) == 2 and all(isinstance(end, int | float) for end in condition)
 
 
 def _parse_part(part: Mapping[str, Any]) -> Part:
     """Builds a part, expanding strings such as "yes" so that they also match booleans."""
 
-    def add_booleans(allowed: Sequence[Any]) -> list[Any]:
-        words = (value.lower() for value in allowed if isinstance(value, str))
-        return [*allowed, *(FLAGS[word] for word in words if word in FLAGS)]
+    def add_booleans(condition: Sequence[Any]) -> list[Any]:
+        words = (value.lower() for value in condition if isinstance(value, str))
+        return [*condition, *(FLAGS[word] for word in words if word in FLAGS)]
 
     conditions: dict[str, Any] = {
-        word: {name: add_booleans(allowed) for name, allowed in part.get(word, {}).items()}
+        word: {name: add_booleans(condition) for name, condition in part.get(word, {}).items()}
         for word in ("when", "unless")
     }
     return Part(**{**part, **conditions})
 
 
-def _matches(value: Any, allowed: Sequence[Any]) -> bool:
-    if is_range(allowed):
-        return isinstance(value, int | float) and allowed[0] <= value <= allowed[1]
-    return value in allowed
+def _matches(value: Any, condition: Sequence[Any]) -> bool:
+    if is_range(condition):
+        return isinstance(value, int | float) and condition[0] <= value <= condition[1]
+    return value in condition
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,26 +106,29 @@ class ChainRun:
         """Returns the row indexes that a part applies to, and the request to send to it."""
         indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
         keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
-        for index, (row, answers) in enumerate(zip(self.request.rows, self.answers, strict=True)):
-            values = {**row.entities, **row.request, **answers}
+        for index, (row, outputs) in enumerate(zip(self.request.rows, self.answers, strict=True)):
+            values = {**row.entities, **row.request, **outputs}
             if part.is_asked(values):
-                read = {name: answers.get(earlier) for name, earlier in part.reads.items()}
-                inputs = {**{n: v for n, v in row.request.items() if n in fields}, **read}
+                upstream_values = {name: outputs.get(source) for name, source in part.reads.items()}
+                inputs = {
+                    **{n: v for n, v in row.request.items() if n in fields},
+                    **upstream_values,
+                }
                 rows.append(Row({n: v for n, v in row.entities.items() if n in keys}, inputs))
                 indexes.append(index)
         return indexes, self.request._replace(rows=tuple(rows))
 
-    def note(self, part: Part, indexes: Sequence[int], answer: Mapping[str, Any]) -> None:
+    def note(self, part: Part, indexes: Sequence[int], response: Mapping[str, Any]) -> None:
         """Records a part's response."""
-        for index, prediction in zip(indexes, answer["predictions"], strict=True):
+        for index, prediction in zip(indexes, response["predictions"], strict=True):
             self.answers[index][part.name] = prediction
-        self.versions[part.name] = answer["model"]
-        if answer["degradation"]["level"]:
-            self.degradations[part.name] = answer["degradation"]
+        self.versions[part.name] = response["model"]
+        if response["degradation"]["level"]:
+            self.degradations[part.name] = response["degradation"]
 
     def predictions(self) -> list[Any]:
         """Returns the chain's prediction for each row."""
-        return [self._combine_outputs(answers) for answers in self.answers]
+        return [self._combine_outputs(outputs) for outputs in self.answers]
 
     def degradation(self) -> Degradation:
         """Returns the worst degradation of any part, naming features ``part.feature``."""
@@ -155,27 +158,27 @@ class ChainRun:
 
     def served(self, q: int) -> list[Served]:
         """Returns each part's output and version as feature values for the log."""
-        return [self._to_feature_row(answers, q) for answers in self.answers]
+        return [self._to_feature_row(outputs, q) for outputs in self.answers]
 
-    def _to_feature_row(self, answers: Mapping[str, Any], q: int) -> Served:
+    def _to_feature_row(self, outputs: Mapping[str, Any], query_time: int) -> Served:
         values: list[Any] = []
         for part in self.chain.parts:
-            answer = answers.get(part.name)
-            version = self.versions[part.name]["version"] if part.name in answers else None
-            values += [answer if isinstance(answer, int | float) else None, version]
+            output = outputs.get(part.name)
+            version = self.versions[part.name]["version"] if part.name in outputs else None
+            values += [output if isinstance(output, int | float) else None, version]
         states = ["absent" if value is None else "value" for value in values]
-        return Served(values, states, ["none"] * len(values), {}, q)
+        return Served(values, states, ["none"] * len(values), {}, query_time)
 
-    def _combine_outputs(self, answers: Mapping[str, Any]) -> Any:
-        if not answers:
+    def _combine_outputs(self, outputs: Mapping[str, Any]) -> Any:
+        if not outputs:
             raise BadInput(
                 "a row does not match the conditions of any part of the chain",
                 "Add a part without conditions to the chain.",
             )
-        weights = {name: w for name, w in self.chain.weights.items() if name in answers}
+        weights = {name: w for name, w in self.chain.weights.items() if name in outputs}
         if not weights:
-            return answers[list(answers)[-1]]
-        return sum(answers[name] * w for name, w in weights.items()) / sum(weights.values())
+            return outputs[list(outputs)[-1]]
+        return sum(outputs[name] * w for name, w in weights.items()) / sum(weights.values())
 
     def _fields(self) -> dict[str, Field]:
         """Returns the request fields that are not supplied by an earlier part."""
@@ -192,7 +195,9 @@ class ChainRun:
         conditions = {n for part in self.chain.parts for n in (*part.when, *part.unless)}
         conditions -= {part.name for part in self.chain.parts}
         for row in self.request.rows:
-            for values, allowed in ((row.entities, keys), (row.request, fields | conditions)):
+            for values, valid_names in ((row.entities, keys), (row.request, fields | conditions)):
                 for name in values:
-                    if name not in allowed:
-                        raise BadInput(f"unknown field {name!r}", suggest_names(name, [*allowed]))
+                    if name not in valid_names:
+                        raise BadInput(
+                            f"unknown field {name!r}", suggest_names(name, [*valid_names])
+                        )

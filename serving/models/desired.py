@@ -95,17 +95,17 @@ class DesiredState:
         )
 
 
-def estimated_bytes(package: int) -> int:
+def estimated_bytes(package_bytes: int) -> int:
     """Estimates a model's memory usage from its package size."""
-    return max(package * _MEMORY_PER_BYTE, 1)
+    return max(package_bytes * _MEMORY_PER_BYTE, 1)
 
 
 def save_state(path: Path, state: DesiredState) -> None:
     """Writes the state durably and atomically."""
     data = state.data()
     path.parent.mkdir(parents=True, exist_ok=True)
-    with atomic_write(path, unique_temporary(path), sync=True) as temporary:
-        temporary.write_bytes(orjson.dumps({"digest": _digest(data), "state": data}))
+    with atomic_write(path, unique_temporary(path), sync=True) as temp_path:
+        temp_path.write_bytes(orjson.dumps({"digest": _digest(data), "state": data}))
 
 
 def load_state(path: Path) -> DesiredState | None:

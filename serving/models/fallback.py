@@ -42,7 +42,7 @@ class FallbackAnswer:
 
 
 def predict_with_fallback(
-    find: FindModel,
+    find_model: FindModel,
     score: Score,
     policy: ServingPolicy | None,
     body: object,
@@ -58,7 +58,9 @@ def predict_with_fallback(
         return None
     request, reason = read_request(body), _classify_failure(policy, error)
     result = (
-        _try_fallback_model(find, score, policy, request, reason, now) if policy.fallback else None
+        _try_fallback_model(find_model, score, policy, request, reason, now)
+        if policy.fallback
+        else None
     )
     if result is None and policy.constant is not None:
         return _constant_prediction(policy, policy.constant, len(request.rows), reason)
@@ -73,10 +75,15 @@ def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreRe
 
 
 def _try_fallback_model(
-    find: FindModel, score: Score, policy: ServingPolicy, request: Request, reason: str, now: int
+    find_model: FindModel,
+    score: Score,
+    policy: ServingPolicy,
+    request: Request,
+    reason: str,
+    now: int,
 ) -> FallbackAnswer | None:
     try:
-        model = find(policy.fallback)
+        model = find_model(policy.fallback)
         rows = model.plan.rows(restrict_request(request, model.plan))
         query_time = model.plan.time(request, now)
         current_deadline().check()
@@ -97,12 +104,12 @@ def _try_fallback_model(
 
 
 def _constant_prediction(
-    policy: ServingPolicy, constant: float, rows: int, reason: str
+    policy: ServingPolicy, constant: float, row_count: int, reason: str
 ) -> FallbackAnswer:
     """Returns the fallback constant for every row, labeled as version 0."""
     degradation = Degradation(4, {}, CONSTANT, reason)
     version = Version(policy.family or policy.model, 0, "fallback")
-    return FallbackAnswer(version, ScoreResult([constant] * rows, [], degradation))
+    return FallbackAnswer(version, ScoreResult([constant] * row_count, [], degradation))
 
 
 def _classify_failure(policy: ServingPolicy, error: Exception) -> str:

@@ -24,10 +24,10 @@ class FallbackCounts:
 
     def take(self, has_fallback: Callable[[str], bool]) -> FallbackUse:
         """Returns and resets the counts for models that have a fallback."""
-        answers, fallbacks, reasons = self.by_model, self._by_fallback, self._reasons
+        responses, fallbacks, reasons = self.by_model, self._by_fallback, self._reasons
         self.by_model, self._by_fallback, self._reasons = Counter(), Counter(), {}
         return {
-            model: (answers[model], fallbacks[model], reasons.get(model, ""))
-            for model in (*answers, *fallbacks)
+            model: (responses[model], fallbacks[model], reasons.get(model, ""))
+            for model in (*responses, *fallbacks)
             if has_fallback(model)
         }

@@ -134,22 +134,28 @@ class LoadedModel:
         self.watch(matrix, scores)
         return scores
 
-    def score(self, rows: Sequence[dict[str, object]], q: int) -> ScoreResult:
-        """Scores the rows with their features as of ``q`` (UTC µs). Raises DeadlinePassed."""
-        served = self.reader.read(rows, [q] * len(rows))
+    def score(self, rows: Sequence[dict[str, object]], query_time: int) -> ScoreResult:
+        """Scores the rows with their features as of ``query_time`` (UTC µs).
+
+        Raises DeadlinePassed.
+        """
+        feature_rows = self.reader.read(rows, [query_time] * len(rows))
         if len(rows) > _SMALL_REQUEST_ROWS:
             current_deadline().check()
-        if isinstance(served, ServedBatch) and self.prepare_many is not None:
-            matrix = self.prepare_many(served)
+        if isinstance(feature_rows, ServedBatch) and self.prepare_many is not None:
+            matrix = self.prepare_many(feature_rows)
         else:
-            matrix = self.prepare([row.values for row in served])
+            matrix = self.prepare([row.values for row in feature_rows])
         scores, degradation = (
             self.predict(matrix),
-            degradation_of(self.plan.outputs, served),
+            degradation_of(self.plan.outputs, feature_rows),
         )
         if scores.ndim == 1:
-            return ScoreResult(scores.tolist(), served, degradation)
-        answer = self.answer
+            return ScoreResult(scores.tolist(), feature_rows, degradation)
+        output_spec = self.answer
         return ScoreResult(
-            answer.plain(scores), served, degradation, answer.predicted_classes(scores)
+            output_spec.plain(scores),
+            feature_rows,
+            degradation,
+            output_spec.predicted_classes(scores),
         )

@@ -19,17 +19,17 @@ from tondo.training.package.package import read_json
 __all__ = ["Costs", "measured", "page_numbers", "write_numbers", "write_page"]
 
 
-def write_numbers(path: Path, numbers: PageNumbers) -> Path:
+def write_numbers(path: Path, page_data: PageNumbers) -> Path:
     """Writes an evaluation page's data to a JSON file."""
-    path.write_bytes(orjson.dumps(numbers, option=orjson.OPT_SERIALIZE_NUMPY))
+    path.write_bytes(orjson.dumps(page_data, option=orjson.OPT_SERIALIZE_NUMPY))
     return path
 
 
 def write_page(
-    path: Path, numbers: Path, version: ModelVersion, costs: Costs | None = None
+    path: Path, data_path: Path, version: ModelVersion, costs: Costs | None = None
 ) -> Path:
     """Renders a version's evaluation page from its JSON data file."""
     from tondo.training.evaluation_page.rendering import render
 
-    path.write_text(render(read_json(numbers), version, costs), encoding="utf-8")
+    path.write_text(render(read_json(data_path), version, costs), encoding="utf-8")
     return path

@@ -76,9 +76,9 @@ def _summarize_errors(name: str, label: Floats, score: Floats) -> TargetErrors:
 
 def _quantile_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the fraction of labels below each quantile, and between the outermost two."""
-    expected, order = levels(answer), np.argsort(levels(answer))
+    quantiles, order = levels(answer), np.argsort(levels(answer))
     coverage = (rows.label[:, None] <= rows.parts).mean(axis=0)
-    data: AnswerSections = {"coverage": np.stack([expected, coverage], axis=1)[order].tolist()}
+    data: AnswerSections = {"coverage": np.stack([quantiles, coverage], axis=1)[order].tolist()}
     if len(order) > 1:
         low, high = rows.parts[:, order[0]], rows.parts[:, order[-1]]
         data["between"] = {
@@ -95,8 +95,8 @@ def _ranking_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
     return {
         "places": [
-            [rank + 1, ranked, best]
-            for rank, (ranked, best) in enumerate(
+            [rank + 1, model_mean, ideal_mean]
+            for rank, (model_mean, ideal_mean) in enumerate(
                 zip(
                     _mean_by_rank(group, rows.score, rows.label),
                     _mean_by_rank(group, rows.label, rows.label),
@@ -109,8 +109,8 @@ def _ranking_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 def _mean_by_rank(group: Ints, key: Floats, label: Floats) -> list[float]:
     order = np.lexsort((-key, group))
-    _, starts, member = np.unique(group[order], return_index=True, return_inverse=True)
-    rank = np.arange(len(order)) - starts[member]
+    _, starts, group_index = np.unique(group[order], return_index=True, return_inverse=True)
+    rank = np.arange(len(order)) - starts[group_index]
     is_top = rank < _TOP_RANKS
     sums = np.bincount(rank[is_top], label[order][is_top])
     return [float(value) for value in sums / np.bincount(rank[is_top])]

@@ -29,8 +29,11 @@ class Axis:
             (magnitude * k for k in (1, 2, 2.5, 5, 10) if magnitude * k >= raw_step),
             default=raw_step,
         )
-        first, last = math.ceil(self.low / step - 1e-9), math.floor(self.high / step + 1e-9)
-        return [step * k for k in range(first, last + 1)]
+        first_tick, last_tick = (
+            math.ceil(self.low / step - 1e-9),
+            math.floor(self.high / step + 1e-9),
+        )
+        return [step * k for k in range(first_tick, last_tick + 1)]
 
     def text(self, value: float) -> str:
         """Formats a tick label."""
@@ -95,8 +98,10 @@ def fit_axis(label: str, values: Sequence[float], *, is_share: bool = False) -> 
     """Returns an axis that covers the values, with a little padding."""
     low, high = min(values), max(values)
     padding = (high - low) * 0.05 or abs(high) * 0.1 or 1.0
-    lowest = 0.0 if low >= 0 and low < high / 2 else low - padding
-    return Axis(label, lowest, min(1.0, high + padding) if is_share else high + padding, is_share)
+    lower_bound = 0.0 if low >= 0 and low < high / 2 else low - padding
+    return Axis(
+        label, lower_bound, min(1.0, high + padding) if is_share else high + padding, is_share
+    )
 
 
 def _to_coordinate(value: float, axis: Axis, start: int, end: int) -> float:

@@ -29,25 +29,25 @@ _METRICS = {
 }  # fmt: skip
 
 
-def output_charts(numbers: PageNumbers) -> Iterator[Chart]:
+def output_charts(page_data: PageNumbers) -> Iterator[Chart]:
     """Yields the charts for the model's output type."""
-    if "points" in numbers:
-        yield from _roc_and_pr_charts(numbers["points"])
-    if "calibration" in numbers:
-        yield _calibration_chart(numbers["calibration"])
-    for errors in numbers.get("errors", ()):
+    if "points" in page_data:
+        yield from _roc_and_pr_charts(page_data["points"])
+    if "calibration" in page_data:
+        yield _calibration_chart(page_data["calibration"])
+    for errors in page_data.get("errors", ()):
         yield from _error_charts(errors)
-    if "coverage" in numbers:
-        yield _coverage_chart(numbers["coverage"])
-    if "places" in numbers:
-        yield _rank_chart(numbers["places"])
+    if "coverage" in page_data:
+        yield _coverage_chart(page_data["coverage"])
+    if "places" in page_data:
+        yield _rank_chart(page_data["places"])
 
 
-def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
+def learning_charts(page_data: PageNumbers) -> Iterator[Chart]:
     """Yields learning curves for the validation metrics."""
-    names = sorted(numbers["curve"], key=lambda name: name != numbers["metric"])
+    names = sorted(page_data["curve"], key=lambda name: name != page_data["metric"])
     for name in names[:_MAX_CURVES]:
-        values = enumerate(numbers["curve"][name], 1)
+        values = enumerate(page_data["curve"][name], 1)
         points = [(float(k), value) for k, value in values if value is not None]
         title, _ = describe_metric(name)
         if len(points) > 1:
@@ -57,14 +57,14 @@ def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
                 fit_axis(title, [y for _, y in points]),
                 [Series("validation rows", points)],
                 "The vertical line marks the best round. Later rounds were discarded.",
-                [Mark(numbers["best_round"] + 1.0)],
+                [Mark(page_data["best_round"] + 1.0)],
             )
 
 
 def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
-    _, positive, negative = points[-1]
+    _, positives, negatives = points[-1]
     roc = [
-        (false_positives / negative, true_positives / positive)
+        (false_positives / negatives, true_positives / positives)
         for _, true_positives, false_positives in points
     ]
     yield Chart(
@@ -75,16 +75,16 @@ def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
         "The closer the curve is to the upper left corner, the better the model separates "
         "positive from negative rows.",
     )
-    curve = [
-        (true_positives / positive, true_positives / (true_positives + false_positives))
+    pr_curve = [
+        (true_positives / positives, true_positives / (true_positives + false_positives))
         for _, true_positives, false_positives in points[1:]
     ]
-    rate = positive / (positive + negative)
+    rate = positives / (positives + negatives)
     yield Chart(
         "Precision and recall",
         Axis("recall", is_share=True),
         Axis("precision", is_share=True),
-        [Series("chance", [(0, rate), (1, rate)], "reference"), Series("this model", curve)],
+        [Series("chance", [(0, rate), (1, rate)], "reference"), Series("this model", pr_curve)],
         "Higher recall comes at the cost of more false positives.",
     )
 
@@ -146,14 +146,14 @@ def _coverage_chart(levels: list[list[float]]) -> Chart:
 
 
 def _rank_chart(ranks: list[list[float]]) -> Chart:
-    ranked, best = ([(row[0], row[k]) for row in ranks] for k in (1, 2))
+    model_points, ideal_points = ([(row[0], row[k]) for row in ranks] for k in (1, 2))
     return Chart(
         "Relevance by rank",
         Axis("rank", 1.0, max(2.0, float(len(ranks)))),
-        fit_axis("mean label", [0.0, *(y for _, y in best)]),
+        fit_axis("mean label", [0.0, *(y for _, y in ideal_points)]),
         [
-            Series("best order", best, "reference"),
-            Series("this model", ranked, dots=True),
+            Series("best order", ideal_points, "reference"),
+            Series("this model", model_points, dots=True),
         ],
         "The most relevant rows should be at the top.",
     )

@@ -36,23 +36,25 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
     """Measures a package's margins of error, feature importance and other page details."""
     runtime, answer = evaluation_runtime(package, retrieval_items(dataset)), dataset.answer
     splits = dataset.read_by(package).splits()
-    test = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
+    test_outcomes = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
     samples = {k: _sample_split(splits[k]) for k in ("train", "validate")}
-    scored = {k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()}
+    sample_outcomes = {
+        k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()
+    }
     return {
         "rows": {k: len(split.label) for k, split in splits.items()},
         "periods": {k: _date_range(split, model.spine.time) for k, split in splits.items()},
         "margins": {
             k: margins(rows, answer, of=len(splits[k].label))
-            for k, rows in (scored | {"test": test}).items()
+            for k, rows in (sample_outcomes | {"test": test_outcomes}).items()
         },
-        "segments": _measure_segments(model, dataset, test),
+        "segments": _measure_segments(model, dataset, test_outcomes),
         "features": feature_importances(
-            package, runtime, splits["test"].matrix, test, model.metric
+            package, runtime, splits["test"].matrix, test_outcomes, model.metric
         ),
         "unit": unit_of(package),
         "remarks": evaluation_warnings(model, dataset, package),
-        **output_sections(test, answer),
+        **output_sections(test_outcomes, answer),
     }
 
 
@@ -63,7 +65,7 @@ def page_numbers(
     evaluation: Evaluation,
     baselines: Mapping[str, Evaluation],
     champion: Mapping[str, float | None] | None,
-    fitted: FittedModel,
+    fitted_model: FittedModel,
     decision: Decision,
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
@@ -77,9 +79,9 @@ def page_numbers(
         "why": decision.why,
         "metrics": [(m.name, m.split, m.segment, m.value) for m in evaluation.metrics],
         "champion": None if champion is None else dict(champion),
-        "baselines": {name: each.numbers() for name, each in baselines.items()},
-        "curve": {name: list(values) for name, values in fitted.curve.items()},
-        "best_round": fitted.best_round,
+        "baselines": {name: baseline.numbers() for name, baseline in baselines.items()},
+        "curve": {name: list(values) for name, values in fitted_model.curve.items()},
+        "best_round": fitted_model.best_round,
     }
 
 
@@ -103,13 +105,13 @@ def _date_range(split: Split, time_column: str) -> list[str | None]:
 
 
 def _measure_segments(
-    model: CanvasModel, dataset: Dataset, test: Outcomes
+    model: CanvasModel, dataset: Dataset, test_outcomes: Outcomes
 ) -> dict[str, SegmentSize]:
     """Returns each segment's row count, and the margin of error of its primary metric."""
     segments: dict[str, SegmentSize] = {}
     for column in model.segments:
         for value, rows in segment_rows(dataset.test.table, column):
-            segment = test.take(np.asarray(rows))
+            segment = test_outcomes.take(np.asarray(rows))
             margin = margins(segment, dataset.answer, [model.metric]).get(model.metric)
             segments[f"{column}={value}"] = {"rows": len(rows), "margin": margin}
     return segments
@@ -123,18 +125,18 @@ def margins(
     Ranking groups are resampled as a unit. If ``rows`` is a sample, ``of`` is the total row count.
     The margin is None for a metric that is undefined on these rows.
     """
-    draw, fraction = _row_sampler(rows, np.random.default_rng(0))
+    resample, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= len(rows.label) / (of or len(rows.label))
-    formulas = {k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics}
-    samples = [draw() for _ in range(_BOOTSTRAP_SAMPLES)] if formulas else []
+    metric_functions = {
+        k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics
+    }
+    samples = [resample() for _ in range(_BOOTSTRAP_SAMPLES)] if metric_functions else []
     widths: dict[str, float | None] = {}
-    for name, formula in formulas.items():
-        values = [formula(sample, answer) for sample in samples]
+    for name, compute_metric in metric_functions.items():
+        values = [compute_metric(sample, answer) for sample in samples]
         estimates = [value for value in values if value is not None]
-        is_determined = bool(estimates) and np.isfinite(estimates).all()
-        widths[name] = (
-            float(np.std(estimates) * np.sqrt(fraction) * _Z_95) if is_determined else None
-        )
+        is_finite = bool(estimates) and np.isfinite(estimates).all()
+        widths[name] = float(np.std(estimates) * np.sqrt(fraction) * _Z_95) if is_finite else None
     return widths
 
 
@@ -143,22 +145,23 @@ def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> 
 
     The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
-    formula = MEASURES[answer.kind][metric]
+    compute_metric = MEASURES[answer.kind][metric]
     (draw_a, fraction), (draw_b, _) = (
-        _row_sampler(each, np.random.default_rng(0)) for each in (a, b)
+        _row_sampler(rows, np.random.default_rng(0)) for rows in (a, b)
     )
     pairs = [
-        (formula(draw_a(), answer), formula(draw_b(), answer)) for _ in range(_BOOTSTRAP_SAMPLES)
+        (compute_metric(draw_a(), answer), compute_metric(draw_b(), answer))
+        for _ in range(_BOOTSTRAP_SAMPLES)
     ]
     deltas = [
         value_b - value_a
         for value_a, value_b in pairs
         if value_a is not None and value_b is not None
     ]
-    overall = formula(a, answer), formula(b, answer)
-    if overall[0] is None or overall[1] is None or not deltas:
+    full_scores = compute_metric(a, answer), compute_metric(b, answer)
+    if full_scores[0] is None or full_scores[1] is None or not deltas:
         raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")
-    return overall[1] - overall[0], float(np.std(deltas) * np.sqrt(fraction) * _Z_95)
+    return full_scores[1] - full_scores[0], float(np.std(deltas) * np.sqrt(fraction) * _Z_95)
 
 
 def _row_sampler(rows: Outcomes, rng: np.random.Generator) -> tuple[Callable[[], Outcomes], float]:

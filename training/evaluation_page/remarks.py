@@ -44,16 +44,16 @@ def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
         return dataset.read_by(package)
     columns = package.manifest.columns
     encode = drift_encoder(package.plan, columns)
-    return dataset.reading(columns, lambda part: encode(package.prepare_table(part.table)))
+    return dataset.reading(columns, lambda split: encode(package.prepare_table(split.table)))
 
 
 def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
     sample = slice(None, None, max(1, len(train.label) // _SAMPLE_ROWS))
-    outcome = train.label[sample].reshape(len(train.label[sample]), -1)
+    labels = train.label[sample].reshape(len(train.label[sample]), -1)
     if dataset.answer.kind == "classes":
-        outcome = (outcome == np.arange(len(dataset.answer.names))).astype(np.float64)
+        labels = (labels == np.arange(len(dataset.answer.names))).astype(np.float64)
     request_views = {request.view.name for request in dataset.plan.requests}
     columns = package.manifest.columns
     kinds = kinds_of(package.plan, columns)
@@ -72,7 +72,7 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
-        if warning := describe_leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
+        if warning := describe_leak(name, values[:, 0], labels, is_id=is_id, limit=limit):
             yield (
                 f"{warning}. Check that this feature is available at prediction time. "
                 "If it is not, the model will perform much worse in production."
@@ -81,55 +81,59 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
 
 def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
     """Warns if a feature is missing or constant throughout any split."""
-    missing = [split for split, rows in values.items() if np.isnan(rows).all()]
-    if missing:
-        yield f"{name} is missing in all rows for {_format_names(missing)}."
+    null_splits = [split for split, rows in values.items() if np.isnan(rows).all()]
+    if null_splits:
+        yield f"{name} is missing in all rows for {_format_names(null_splits)}."
         return
-    constant = [split for split, rows in values.items() if (rows == rows[0]).all()]
-    if constant:
-        yield f"{name} has the same value in all rows for {_format_names(constant)}."
+    constant_splits = [split for split, rows in values.items() if (rows == rows[0]).all()]
+    if constant_splits:
+        yield f"{name} has the same value in all rows for {_format_names(constant_splits)}."
 
 
 def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     if model.spine.time == ARRIVAL_COLUMN:
         return
-    train, test = (_time_range(split, model.spine.time) for split in (dataset.train, dataset.test))
-    if train is not None and test is not None and train[1] >= test[0]:
+    train_range, test_range = (
+        _time_range(split, model.spine.time) for split in (dataset.train, dataset.test)
+    )
+    if train_range is not None and test_range is not None and train_range[1] >= test_range[0]:
         yield (
             "The training and test rows overlap in time, so these metrics overstate the model's "
             "performance on future data."
         )
 
 
-def _time_range(split: Split, time: str) -> tuple[int, int] | None:
-    if time not in split.table.column_names:
+def _time_range(split: Split, time_column: str) -> tuple[int, int] | None:
+    if time_column not in split.table.column_names:
         return None
-    ends = pc.min_max(split.table.column(time).cast(pa.timestamp("us", tz="UTC"), safe=False))
-    low, high = ends["min"].value, ends["max"].value
+    bounds = pc.min_max(
+        split.table.column(time_column).cast(pa.timestamp("us", tz="UTC"), safe=False)
+    )
+    low, high = bounds["min"].value, bounds["max"].value
     return None if low is None or high is None else (low, high)
 
 
 def _label_warnings(dataset: Dataset) -> Iterator[str]:
-    test, answer = dataset.test.label, dataset.answer
-    if len(test) < _MIN_TEST_ROWS:
-        yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
+    test_labels, answer = dataset.test.label, dataset.answer
+    if len(test_labels) < _MIN_TEST_ROWS:
+        yield f"There are only {len(test_labels):,} test rows, so all metrics are rough estimates."
     else:
-        yield from noisy_metric_remarks(answer.kind, test)
-    if answer.kind == "probability" and len(np.unique(test)) < 2:
+        yield from noisy_metric_remarks(answer.kind, test_labels)
+    if answer.kind == "probability" and len(np.unique(test_labels)) < 2:
         yield "All test rows have the same outcome, so the model cannot be evaluated."
     if answer.kind in ("value", "values", "quantiles") and (
-        warning := label_precision_warning(test)
+        warning := label_precision_warning(test_labels)
     ):
         yield warning
     if answer.kind != "classes":
         return
     for name, split in dataset.splits().items():
-        absent = [c for k, c in enumerate(answer.names) if not (split.label == k).any()]
-        if absent:
-            yield f"No row in the {name} split has the class {_format_names(absent)}."
-    unseen = int((test < 0).sum())
-    if unseen:
-        yield f"{unseen:,} test rows have a class that the model never saw and cannot predict."
+        absent_classes = [c for k, c in enumerate(answer.names) if not (split.label == k).any()]
+        if absent_classes:
+            yield f"No row in the {name} split has the class {_format_names(absent_classes)}."
+    unseen_rows = int((test_labels < 0).sum())
+    if unseen_rows:
+        yield f"{unseen_rows:,} test rows have a class that the model never saw and cannot predict."
 
 
 def _format_names(names: list[str]) -> str:

@@ -26,32 +26,32 @@ from tondo.training.splits import ENDS
 _OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 
-def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
+def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
     """Renders a version's evaluation page. Raises DamagedData for an unknown data format."""
-    if numbers.get("format") != FORMAT:
+    if page_data.get("format") != FORMAT:
         raise DamagedData(
             f"the evaluation of {version.name} has an unknown format",
             "Upgrade Tondo if it was created by a newer release.",
         )
-    costs, points = costs or Costs(), numbers.get("points")
-    title = describe_metric(numbers["metric"])[0]
+    costs, points = costs or Costs(), page_data.get("points")
+    title = describe_metric(page_data["metric"])[0]
     page = {
-        **numbers,
+        **page_data,
         "version": version,
         "metric_title": title,
         "primary": version.primary,
-        "metric_rows": _metric_rows(numbers),
-        "charts": list(output_charts(numbers)),
-        "learning": list(learning_charts(numbers)),
+        "metric_rows": _metric_rows(page_data),
+        "charts": list(output_charts(page_data)),
+        "learning": list(learning_charts(page_data)),
         "costs": costs,
         "thresholds": threshold_table(points, costs) if points else [],
         "ratios": best_thresholds_by_ratio(points) if points else [],
-        "segments": _segment_rows(numbers),
-        "about": _lineage_fields(numbers, version),
+        "segments": _segment_rows(page_data),
+        "about": _lineage_fields(page_data, version),
         "imported": version.lineage.parameters.get(IMPORTED, ""),
         "learned_until": version.lineage.parameters.get(UNTIL, ""),
-        **_per_output_context(numbers),
-        **_feature_context(numbers["features"]),
+        **_per_output_context(page_data),
+        **_feature_context(page_data["features"]),
     }
     return template(Path(__file__).with_name("page.html")).render(page)
 
@@ -71,37 +71,39 @@ def template(path: Path) -> jinja2.Template:
     return environment.get_template(path.name)
 
 
-def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
+def _metric_rows(page_data: PageNumbers) -> list[dict[str, object]]:
     """Returns one table row per metric, with the primary metric first."""
     rows: dict[str, dict[str, object]] = {}
-    for name, split, segment, value in numbers["metrics"]:
+    for name, split, segment, value in page_data["metrics"]:
         if not segment:
-            title, meaning = describe_metric(name)
-            rows.setdefault(name, {"name": name, "title": title, "meaning": meaning})[split] = value
+            title, description = describe_metric(name)
+            rows.setdefault(name, {"name": name, "title": title, "meaning": description})[split] = (
+                value
+            )
     defaults = {"test": None, "validate": None, "train": None}
     return [
         {**defaults, **row}
-        for row in sorted(rows.values(), key=lambda r: r["name"] != numbers["metric"])
+        for row in sorted(rows.values(), key=lambda r: r["name"] != page_data["metric"])
     ]
 
 
-def _per_output_context(numbers: PageNumbers) -> dict[str, object]:
+def _per_output_context(page_data: PageNumbers) -> dict[str, object]:
     """Returns the template context for per-class, per-target or per-quantile metrics."""
-    parts: dict[str, dict[str, object]] = {}
+    rows_by_output: dict[str, dict[str, object]] = {}
     title = ""
-    for name, _, segment, value in numbers["metrics"]:
-        kind, _, part = segment.partition("=")
-        if kind in _OUTPUT_TITLES and segment not in numbers["segments"]:
+    for name, _, segment, value in page_data["metrics"]:
+        kind, _, output = segment.partition("=")
+        if kind in _OUTPUT_TITLES and segment not in page_data["segments"]:
             title = _OUTPUT_TITLES[kind]
-            parts.setdefault(part, {})[name] = value
-    metrics = list(dict.fromkeys(name for row in parts.values() for name in row))
-    return {"parts": parts, "part_title": title, "part_metrics": metrics}
+            rows_by_output.setdefault(output, {})[name] = value
+    metrics = list(dict.fromkeys(name for row in rows_by_output.values() for name in row))
+    return {"parts": rows_by_output, "part_title": title, "part_metrics": metrics}
 
 
-def _segment_rows(numbers: PageNumbers) -> list[dict[str, object]]:
+def _segment_rows(page_data: PageNumbers) -> list[dict[str, object]]:
     """Returns one table row per test segment, with its size and metrics."""
-    segments = {name: {"name": name, **size} for name, size in numbers["segments"].items()}
-    for name, _, segment, value in numbers["metrics"]:
+    segments = {name: {"name": name, **size} for name, size in page_data["segments"].items()}
+    for name, _, segment, value in page_data["metrics"]:
         if segment in segments:
             segments[segment][name] = value
     return list(segments.values())
@@ -110,28 +112,28 @@ def _segment_rows(numbers: PageNumbers) -> list[dict[str, object]]:
 def _feature_context(features: Sequence[FeatureImportance]) -> dict[str, object]:
     """Returns the template context for the features, most important first."""
     keys: Final = ("permutation", "shap", "gain")
-    maximum = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
+    max_by_key = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
 
     def sort_key(row: FeatureImportance) -> tuple[float, ...]:
         return tuple(-(row[key] or 0.0) for key in keys)
 
     return {
         "features": sorted(features, key=sort_key),
-        "most": maximum,
+        "most": max_by_key,
         "has_shap": any(row["shap"] is not None for row in features),
     }
 
 
-def _lineage_fields(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
+def _lineage_fields(page_data: PageNumbers, version: ModelVersion) -> dict[str, str]:
     lineage = version.lineage
-    created = datetime.fromtimestamp(version.created_at / 1e6, UTC)
+    created_at = datetime.fromtimestamp(version.created_at / 1e6, UTC)
     periods = {
-        f"{name} rows": f"{numbers['rows'].get(name, 0):,}"
-        + (f", {first} to {last}" if first else "")
-        for name, (first, last) in numbers["periods"].items()
+        f"{name} rows": f"{page_data['rows'].get(name, 0):,}"
+        + (f", {start} to {end}" if start else "")
+        for name, (start, end) in page_data["periods"].items()
     }
     fields = {
-        "created": f"{created:%Y-%m-%d %H:%M} UTC",
+        "created": f"{created_at:%Y-%m-%d %H:%M} UTC",
         "owner": version.owner,
         "feature service": version.service,
         "framework": version.framework,

@@ -31,13 +31,14 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
     because the cost is often lowest there.
     """
     order = np.argsort(-score, kind="stable")
-    sorted_scores, hits = score[order], label[order] == 1
+    sorted_scores, is_positive = score[order], label[order] == 1
     tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
     grids = [np.linspace(0, 1, _POINTS), np.geomspace(1 / len(tie_ends), 1, _POINTS)]
     indexes = np.unique(np.rint(np.concatenate(grids) * (len(tie_ends) - 1)).astype(int))
     cutoffs = tie_ends[indexes]
     points = np.stack(
-        [sorted_scores[cutoffs], np.cumsum(hits)[cutoffs], np.cumsum(~hits)[cutoffs]], axis=1
+        [sorted_scores[cutoffs], np.cumsum(is_positive)[cutoffs], np.cumsum(~is_positive)[cutoffs]],
+        axis=1,
     )
     return [[None, 0.0, 0.0], *points.tolist()]
 
@@ -45,40 +46,40 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
 def threshold_table(points: Sequence[Sequence[float]], costs: Costs) -> list[dict[str, Any]]:
     """Returns metrics for a selection of thresholds, marking the cheapest with ``is_best``."""
     rows = [_threshold_metrics(point, points[-1], costs) for point in points]
-    best = min(range(len(rows)), key=lambda index: rows[index]["cost"])
-    flagged = np.array([row["flagged"] for row in rows])
+    best_index = min(range(len(rows)), key=lambda index: rows[index]["cost"])
+    flag_rates = np.array([row["flagged"] for row in rows])
     indexes = {
-        best,
-        *(int(np.abs(flagged - fraction).argmin()) for fraction in _FLAGGED_FRACTIONS),
+        best_index,
+        *(int(np.abs(flag_rates - fraction).argmin()) for fraction in _FLAGGED_FRACTIONS),
     } - {0}
-    if best == 0:
+    if best_index == 0:
         indexes.add(0)
-    return [{**rows[index], "is_best": index == best} for index in sorted(indexes)]
+    return [{**rows[index], "is_best": index == best_index} for index in sorted(indexes)]
 
 
 def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
     """Returns the cheapest threshold for each cost ratio in ``RATIOS``."""
-    cheapest = []
+    best_rows = []
     for ratio in RATIOS:
         rows = [_threshold_metrics(point, points[-1], Costs(1.0, ratio)) for point in points]
-        cheapest.append({"ratio": ratio, **min(rows, key=lambda row: float(row["cost"]))})
-    return cheapest
+        best_rows.append({"ratio": ratio, **min(rows, key=lambda row: float(row["cost"]))})
+    return best_rows
 
 
 def _threshold_metrics(
     point: Sequence[float], totals: Sequence[float], costs: Costs
 ) -> dict[str, Any]:
     threshold, true_positives, false_positives = point
-    _, positive, negative = totals
-    rows = positive + negative
-    false_negatives = positive - true_positives
+    _, positives, negatives = totals
+    rows = positives + negatives
+    false_negatives = positives - true_positives
     return {
         "threshold": threshold,
         "flagged": (true_positives + false_positives) / rows,
         "precision": true_positives / (true_positives + false_positives)
         if true_positives + false_positives
         else None,
-        "recall": true_positives / positive if positive else None,
+        "recall": true_positives / positives if positives else None,
         "false_alarms": false_positives / rows,
         "misses": false_negatives / rows,
         "cost": (false_positives * costs.false_alarm + false_negatives * costs.miss) / rows,

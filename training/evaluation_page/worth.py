@@ -42,10 +42,10 @@ def feature_importances(
         package.manifest.answer, runtime, matrix, rows, metric, columns
     )
     tree_gains, shap, directions = _tree_importances(package, runtime, matrix, columns)
-    parts = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
+    feature_rows = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
     return [
         {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
-        for name, gain, loss, effect, direction in parts
+        for name, gain, loss, effect, direction in feature_rows
     ]
 
 
@@ -58,23 +58,25 @@ def permutation_importances(
     columns: Sequence[slice],
 ) -> Sequence[float | None]:
     """Returns each column's permutation importance, or None if it cannot be measured."""
-    formula, rng = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
+    compute_metric, rng = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
     count = _sample_size(runtime, matrix, len(columns))
-    unknown = [None] * len(columns)
-    if formula is None or not count:
-        return unknown
+    empty_result = [None] * len(columns)
+    if compute_metric is None or not count:
+        return empty_result
     indexes = _sample_indexes(rows, count, rng)
     sample, outcomes = matrix[indexes], rows.take(indexes)
-    base_score = formula(Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer)
+    base_score = compute_metric(
+        Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer
+    )
     if base_score is None:
-        return unknown
+        return empty_result
     importances: list[float | None] = []
     for column in columns:
-        permuted, losses = sample.copy(), []
+        permuted_rows, losses = sample.copy(), []
         for _ in range(_SHUFFLES):
-            permuted[:, column] = sample[rng.permutation(len(sample)), column]
-            permuted_score = formula(
-                Outcomes(outcomes.label, runtime.predict(permuted), outcomes.group), answer
+            permuted_rows[:, column] = sample[rng.permutation(len(sample)), column]
+            permuted_score = compute_metric(
+                Outcomes(outcomes.label, runtime.predict(permuted_rows), outcomes.group), answer
             )
             losses.append(
                 base_score - (permuted_score or 0.0)
@@ -85,22 +87,24 @@ def permutation_importances(
     return importances
 
 
-def _sample_indexes(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
+def _sample_indexes(rows: Outcomes, count: int, rng: np.random.Generator) -> Any:
     """Returns the indexes of a random sample of rows, keeping ranking groups together."""
-    total = len(rows.label)
+    row_count = len(rows.label)
     if rows.group is None:
-        return np.sort(random.permutation(total)[:count])
-    groups = random.permutation(np.unique(rows.group))
-    return np.flatnonzero(np.isin(rows.group, groups[: max(1, len(groups) * count // total)]))
+        return np.sort(rng.permutation(row_count)[:count])
+    groups = rng.permutation(np.unique(rows.group))
+    return np.flatnonzero(np.isin(rows.group, groups[: max(1, len(groups) * count // row_count)]))
 
 
-def _sample_size(runtime: Runtime, matrix: Matrix, columns: int) -> int:
+def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
     """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
     sample = matrix[:_MIN_ROWS]
-    started = time.perf_counter()
+    start_time = time.perf_counter()
     runtime.predict(sample)
-    seconds = (time.perf_counter() - started) / len(sample)
-    count = min(len(matrix), _MAX_ROWS, int(_TIME_BUDGET_S / (seconds * columns * _SHUFFLES)))
+    seconds_per_row = (time.perf_counter() - start_time) / len(sample)
+    count = min(
+        len(matrix), _MAX_ROWS, int(_TIME_BUDGET_S / (seconds_per_row * column_count * _SHUFFLES))
+    )
     return count if count >= min(_MIN_ROWS, len(matrix)) else 0
 
 

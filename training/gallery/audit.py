@@ -32,7 +32,7 @@ class AuditEntry:
 
 
 def next_entry(
-    last: AuditEntry | None,
+    last_entry: AuditEntry | None,
     *,
     at: int,
     actor: str,
@@ -40,29 +40,33 @@ def next_entry(
     subject: str,
     data: Mapping[str, Any],
 ) -> AuditEntry:
-    """Creates the audit entry that follows ``last``."""
-    position, previous = (last.position + 1, last.hash) if last else (1, GENESIS)
-    digest = _hash_entry(previous, position, at, actor, action, subject, data)
-    return AuditEntry(position, at, actor, action, subject, data, previous, digest)
+    """Creates the audit entry that follows ``last_entry``."""
+    position, previous_hash = (
+        (last_entry.position + 1, last_entry.hash) if last_entry else (1, GENESIS)
+    )
+    digest = _hash_entry(previous_hash, position, at, actor, action, subject, data)
+    return AuditEntry(position, at, actor, action, subject, data, previous_hash, digest)
 
 
 def verify_chain(entries: Iterable[AuditEntry]) -> int:
     """Verifies and counts the entries. Raises DamagedData if any was modified or removed."""
-    position, previous = 0, GENESIS
-    for e in entries:
+    position, previous_hash = 0, GENESIS
+    for entry in entries:
         position += 1
-        digest = _hash_entry(previous, position, e.at, e.actor, e.action, e.subject, e.data)
-        if (e.position, e.previous, e.hash) != (position, previous, digest):
+        digest = _hash_entry(
+            previous_hash, position, entry.at, entry.actor, entry.action, entry.subject, entry.data
+        )
+        if (entry.position, entry.previous, entry.hash) != (position, previous_hash, digest):
             raise DamagedData(
                 f"the audit log was changed at entry {position}",
                 "Compare it with a backup. The entries before this one are intact.",
             )
-        previous = e.hash
+        previous_hash = entry.hash
     return position
 
 
-def _hash_entry(previous: str, *parts: Any) -> str:
-    content = orjson.dumps([previous, *parts], option=orjson.OPT_SORT_KEYS)
+def _hash_entry(previous_hash: str, *parts: Any) -> str:
+    content = orjson.dumps([previous_hash, *parts], option=orjson.OPT_SORT_KEYS)
     return hashlib.sha256(content).hexdigest()
 
 

@@ -126,6 +126,6 @@ def copy_store(
     for table in (audit_table, *tables):
         rows = source.execute(f"SELECT * FROM {table}").fetchall()
         if rows:
-            marks = placeholders(len(rows[0]))
-            target.executemany(f"INSERT INTO {table} VALUES ({marks})", rows)
+            placeholder_sql = placeholders(len(rows[0]))
+            target.executemany(f"INSERT INTO {table} VALUES ({placeholder_sql})", rows)
     return True

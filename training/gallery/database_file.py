@@ -129,8 +129,8 @@ class SqliteFile(Database):
         return db
 
     def holder(self) -> str:
-        lock = self.path.with_suffix(".lock")
-        return lock.read_text().strip() if lock.exists() else ""
+        lock_path = self.path.with_suffix(".lock")
+        return lock_path.read_text().strip() if lock_path.exists() else ""
 
     def _connect(self, schema: DialectSql) -> _SqliteConnection:
         db = _SqliteConnection(self.path.absolute().as_uri())

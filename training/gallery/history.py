@@ -18,8 +18,8 @@ def alias_at(moves: Iterable[AliasMove], alias: str, at: int) -> int | None:
 
 def aliases_of(moves: Iterable[AliasMove]) -> dict[str, int]:
     """Returns the current version of each alias, sorted by alias."""
-    latest = {move.alias: move.to for move in moves}
-    return {alias: to for alias, to in sorted(latest.items()) if to is not None}
+    targets = {move.alias: move.to for move in moves}
+    return {alias: version for alias, version in sorted(targets.items()) if version is not None}
 
 
 def reasons_to_keep(
@@ -35,22 +35,28 @@ def reasons_to_keep(
     The newest ``keep`` versions, and versions created since ``before`` (UTC µs), are not considered
     old. ``extra_reasons`` maps version numbers to additional reasons.
     """
-    surplus = versions[: max(0, len(versions) - keep)]
-    old = [version for version in surplus if version.created_at < before]
+    surplus_versions = versions[: max(0, len(versions) - keep)]
+    old_versions = [version for version in surplus_versions if version.created_at < before]
     moves = tuple(moves)
-    current = aliases_of(moves)
+    active_aliases = aliases_of(moves)
     # An alias may have to be rolled back to its previous version.
-    last = {move.alias: move.previous for move in moves if move.alias in current}
+    previous_targets = {move.alias: move.previous for move in moves if move.alias in active_aliases}
     rollback_targets = {
-        number: f"{alias} before" for alias, number in last.items() if number is not None
+        number: f"{alias} before"
+        for alias, number in previous_targets.items()
+        if number is not None
     }
     reasons = {
         **rollback_targets,
-        **{number: alias for alias, number in current.items()},
+        **{number: alias for alias, number in active_aliases.items()},
         **extra_reasons,
     }
-    numbers = {version.version for version in old}
-    retained = [v for v in versions if v.version not in numbers or v.version in reasons]
-    parents = {number: f"parent of {v.name}" for v in retained for number in v.lineage.parents}
-    reasons = {**parents, **reasons}
-    return [(version, reasons.get(version.version, "")) for version in old]
+    old_numbers = {version.version for version in old_versions}
+    retained_versions = [
+        v for v in versions if v.version not in old_numbers or v.version in reasons
+    ]
+    parent_reasons = {
+        number: f"parent of {v.name}" for v in retained_versions for number in v.lineage.parents
+    }
+    reasons = {**parent_reasons, **reasons}
+    return [(version, reasons.get(version.version, "")) for version in old_versions]

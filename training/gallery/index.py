@@ -36,7 +36,7 @@ def add(db: Connection, versions: Sequence[ModelVersion], aliases: Iterable[str]
     """Adds new versions to the search index."""
     max_id = db.execute("SELECT max(id) FROM entries").fetchone()[0] or 0
     entries = list(enumerate(versions, max_id + 1))
-    rows = [(id, version.family, version.version) for id, version in entries]
+    rows = [(entry_id, version.family, version.version) for entry_id, version in entries]
     db.executemany("INSERT INTO entries VALUES ($1, $2, $3)", rows)
     _add_facts(db, entries, aliases)
 
@@ -45,8 +45,8 @@ def _add_facts(
     db: Connection, entries: Iterable[tuple[int, ModelVersion]], aliases: Iterable[str]
 ) -> None:
     rows = [
-        (name, v, id)
-        for id, version in entries
+        (name, v, entry_id)
+        for entry_id, version in entries
         for name, v in searchable_attributes(version, aliases)
     ]
     db.executemany(f"INSERT INTO facts VALUES ($1, {_sortable('$2')}, $3)", rows)
@@ -70,7 +70,7 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
     keys = ["s.id"] if is_creation_order else ["s.value", "s.id"]
     params = Parameters()
     source, predicates = _choose_source(db, search, is_creation_order, params)
-    predicates += [_condition_sql(each, search, params) for each in search.conditions]
+    predicates += [_condition_sql(condition, search, params) for condition in search.conditions]
     predicates += [_pagination_sql(db, search, keys, params)] if search.after else []
     where = " AND ".join(["e.id = s.id", *predicates])
     limit = NO_LIMIT if search.limit is None else search.limit
@@ -87,18 +87,19 @@ def _choose_source(
 ) -> tuple[str, list[str]]:
     """Picks the most selective table or subquery (aliased ``s``) and its SQL filters."""
     sizes = [
-        (_count_matches(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)
+        (_count_matches(db, condition), condition.sign != "=", i)
+        for i, condition in enumerate(search.conditions)
     ]
-    count, is_range, best = min(sizes, default=(_FEW, True, 0))
+    count, is_range, best_index = min(sizes, default=(_FEW, True, 0))
     if is_creation_order and not is_range:
-        return "facts s", [_comparison_sql(search.conditions[best], params, "s.")]
+        return "facts s", [_comparison_sql(search.conditions[best_index], params, "s.")]
     table = "entries s" if is_creation_order else "facts s"
-    sorted_by = [] if is_creation_order else [f"s.name = {params.bind(search.sort)}"]
-    if count >= _FEW or search.conditions[best].name == search.sort:
-        return table, sorted_by
-    predicate = _comparison_sql(search.conditions[best], params)
+    sort_predicates = [] if is_creation_order else [f"s.name = {params.bind(search.sort)}"]
+    if count >= _FEW or search.conditions[best_index].name == search.sort:
+        return table, sort_predicates
+    predicate = _comparison_sql(search.conditions[best_index], params)
     subquery = f"(SELECT DISTINCT id FROM facts WHERE {predicate}) few"
-    return f"{subquery} CROSS JOIN {table}", ["s.id = few.id", *sorted_by]
+    return f"{subquery} CROSS JOIN {table}", ["s.id = few.id", *sort_predicates]
 
 
 def names(db: Connection) -> list[str]:
@@ -129,8 +130,8 @@ def _condition_sql(condition: Condition, search: Search, params: Parameters) -> 
     exists_sql = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {predicate})"
     if condition.sign != "!=":
         return exists_sql
-    equal = _condition_sql(replace(condition, sign="="), search, params)
-    return f"{exists_sql} AND NOT {equal}"
+    equality_sql = _condition_sql(replace(condition, sign="="), search, params)
+    return f"{exists_sql} AND NOT {equality_sql}"
 
 
 def _comparison_sql(condition: Condition, params: Parameters, prefix: str = "") -> str:
@@ -141,10 +142,10 @@ def _comparison_sql(condition: Condition, params: Parameters, prefix: str = "") 
         normalize_value(condition.value),
     )
     if operator == "~":
-        part = params.bind(str(condition.value).lower())
+        substring = params.bind(str(condition.value).lower())
         return (
             f"{prefix}name = {name} AND typeof({prefix}value) = 'text' "
-            f"AND instr({prefix}value, {part}) > 0"
+            f"AND instr({prefix}value, {substring}) > 0"
         )
     query = f"{prefix}name = {name} AND {prefix}value {operator} {_sortable(params.bind(value))}"
     if operator in COMPARISONS:
@@ -155,7 +156,7 @@ def _comparison_sql(condition: Condition, params: Parameters, prefix: str = "") 
 def _pagination_sql(db: Connection, search: Search, keys: list[str], params: Parameters) -> str:
     """Returns the SQL predicate for the rows that follow the previous page."""
     query = f"SELECT {', '.join(keys)} FROM facts s WHERE id = ({_SELECT_ID}) AND name = $3"
-    last = db.execute(query, (*(search.after or ()), search.sort)).fetchone()
-    if last is None:
+    last_row = db.execute(query, (*(search.after or ()), search.sort)).fetchone()
+    if last_row is None:
         raise invalid_cursor_error(search)
-    return f"({', '.join(keys)}) {'<' if search.descending else '>'} ({params.bind(*last)})"
+    return f"({', '.join(keys)}) {'<' if search.descending else '>'} ({params.bind(*last_row)})"

@@ -16,7 +16,7 @@ class WriterLock:
     Raises Conflict with the name of the holder if it is already held, even by this process.
     """
 
-    def __init__(self, path: Path, who: str) -> None:
+    def __init__(self, path: Path, holder: str) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._file: IO[str] = path.open("a+")
         try:
@@ -24,7 +24,7 @@ class WriterLock:
         except OSError:
             raise self._conflict_error(path) from None
         self._file.truncate(0)
-        self._file.write(f"{who} (process {os.getpid()})")
+        self._file.write(f"{holder} (process {os.getpid()})")
         self._file.flush()
 
     def _conflict_error(self, path: Path) -> Conflict:

@@ -167,13 +167,13 @@ def check_alias(alias: str) -> None:
 
 def read_reference(text: str) -> tuple[str, int | str | None]:
     """Parses a model reference into a family and an optional number or alias. Raises BadInput."""
-    family, at, alias = text.partition("@")
-    if at and family and alias:
+    family, at_sign, alias = text.partition("@")
+    if at_sign and family and alias:
         return family, alias
     family, colon, number = text.partition(":")
     if (
         not family
-        or at
+        or at_sign
         or (colon and not (number.isdecimal() and len(number) <= _MAX_VERSION_DIGITS))
     ):
         raise BadInput(

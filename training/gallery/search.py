@@ -62,7 +62,7 @@ def having(name: str, value: Value) -> Search:
 def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
     """Returns a version's searchable attributes, with metrics from the whole test split."""
     lineage = version.lineage
-    single_valued = {
+    scalar_fields = {
         **lineage.parameters,
         **version.labels,
         **{m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")},
@@ -84,7 +84,7 @@ def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[
         "set": lineage.training_set,
         "version": version.version,
     }
-    multi_valued = [
+    list_fields = [
         *(("alias", alias) for alias in aliases),
         *(("fingerprint", fingerprint) for fingerprint in lineage.features.values()),
         *(("parent", f"{version.family}:{parent}") for parent in lineage.parents),
@@ -92,8 +92,8 @@ def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[
         *(("table", table) for table in lineage.snapshots),
         *(("view", view) for view in lineage.features),
     ]
-    pairs = ((name, value) for name, value in single_valued.items() if name not in MULTI_VALUED)
-    return {(name, normalize_value(v)) for name, v in (*pairs, *multi_valued) if _has_value(v)}
+    pairs = ((name, value) for name, value in scalar_fields.items() if name not in MULTI_VALUED)
+    return {(name, normalize_value(v)) for name, v in (*pairs, *list_fields) if _has_value(v)}
 
 
 def normalize_value(value: object) -> Value:

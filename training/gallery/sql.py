@@ -115,44 +115,44 @@ class SqlGallery(Gallery, Audit):
     def create(self, draft: ModelVersion) -> ModelVersion:
         """Registers a draft. Concurrent calls are batched into one commit."""
         check_draft(draft)
-        pending = _PendingDraft(draft, Future())
-        self._waiting.append(pending)
+        pending_draft = _PendingDraft(draft, Future())
+        self._waiting.append(pending_draft)
         with self._mutex:  # the thread that holds the lock registers all queued drafts
-            if not pending.version.done():
+            if not pending_draft.version.done():
                 self._create_all([self._waiting.popleft() for _ in range(len(self._waiting))])
-        return pending.version.result()
+        return pending_draft.version.result()
 
     def _create_all(self, drafts: Sequence[_PendingDraft]) -> None:
         """Registers drafts in one transaction, and retries them individually if it fails."""
         try:
             with self._transaction():
-                versions = self._register([pending.draft for pending in drafts])
+                versions = self._register([pending_draft.draft for pending_draft in drafts])
         except BaseException as error:
             if len(drafts) > 1 and isinstance(error, Exception):
-                for pending in drafts:
-                    self._create_all([pending])
+                for pending_draft in drafts:
+                    self._create_all([pending_draft])
                 return
-            for pending in drafts:
-                pending.version.set_exception(error)
+            for pending_draft in drafts:
+                pending_draft.version.set_exception(error)
             return
-        for pending, version in zip(drafts, versions, strict=True):
-            pending.version.set_result(version)
+        for pending_draft, version in zip(drafts, versions, strict=True):
+            pending_draft.version.set_result(version)
 
     def _register(self, drafts: Sequence[ModelVersion]) -> list[ModelVersion]:
         """Registers a batch of drafts, reading and writing each table once."""
-        numbers, by_run = self._numbers(drafts), self._versions_by_run(drafts)
+        latest_numbers, versions_by_run = self._numbers(drafts), self._versions_by_run(drafts)
         now, versions, new_versions, changes = self._clock.now(), [], [], []
         for draft in drafts:
-            run = draft.family, draft.lineage.run_id
-            version = by_run.get(run)
+            run_key = draft.family, draft.lineage.run_id
+            version = versions_by_run.get(run_key)
             if version is None:
-                numbers[draft.family] = numbers.get(draft.family, 0) + 1
-                version = replace(draft, version=numbers[draft.family], created_at=now)
+                latest_numbers[draft.family] = latest_numbers.get(draft.family, 0) + 1
+                version = replace(draft, version=latest_numbers[draft.family], created_at=now)
                 new_versions.append(
                     (version, orjson.dumps(to_data(version), option=orjson.OPT_SORT_KEYS))
                 )
                 if draft.lineage.run_id:
-                    by_run[run] = version
+                    versions_by_run[run_key] = version
             elif version.digest != draft.digest:
                 raise Conflict(
                     f"run {draft.lineage.run_id!r} already registered {version.name} with another "
@@ -174,20 +174,20 @@ class SqlGallery(Gallery, Audit):
     def _numbers(self, drafts: Iterable[ModelVersion]) -> dict[str, int]:
         """Returns the latest version number for each draft's family, omitting new families."""
         families = sorted({draft.family for draft in drafts})
-        latest = "SELECT family, max(version) FROM versions"
-        query = f"{latest} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
+        select_sql = "SELECT family, max(version) FROM versions"
+        query = f"{select_sql} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
         return dict(self._db.execute(query, families).fetchall())
 
     def _versions_by_run(
         self, drafts: Iterable[ModelVersion]
     ) -> dict[tuple[str, str], ModelVersion]:
         """Returns the versions already registered by the drafts' runs, by (family, run ID)."""
-        runs = sorted({draft.lineage.run_id for draft in drafts} - {""})
+        run_ids = sorted({draft.lineage.run_id for draft in drafts} - {""})
         families = sorted({draft.family for draft in drafts})
-        if not runs:
+        if not run_ids:
             return {}
         params = Parameters()
-        where = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
+        where = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*run_ids)})"
         rows = self._db.execute(f"{_VERSIONS} WHERE {where} AND run != ''", params.values)
         return {(v.family, v.lineage.run_id): v for v in map(_version_from_row, rows)}
 
@@ -234,17 +234,19 @@ class SqlGallery(Gallery, Audit):
         self, family: str, version: int, labels: Mapping[str, str | None], *, actor: str = ""
     ) -> ModelVersion:
         with self._transaction():
-            before = self.get(family, version)
+            old_version = self.get(family, version)
             _check_labels(labels)
-            pairs = sorted({**before.labels, **labels}.items())
-            after = replace(before, labels={name: text for name, text in pairs if text is not None})
+            pairs = sorted({**old_version.labels, **labels}.items())
+            new_version = replace(
+                old_version, labels={name: text for name, text in pairs if text is not None}
+            )
             self._db.execute(f"DELETE FROM labels {_WHERE_VERSION}", (family, version))
-            rows = [(family, version, *pair) for pair in after.labels.items()]
+            rows = [(family, version, *pair) for pair in new_version.labels.items()]
             self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
             self._reindex(family, version)
             data = {"labels": dict(labels)}
-            self._record(_AuditChange(self._clock.now(), actor, "label", after.name, data))
-            return after
+            self._record(_AuditChange(self._clock.now(), actor, "label", new_version.name, data))
+            return new_version
 
     def prune(self, versions: Iterable[tuple[str, int]], *, actor: str = "") -> None:
         with self._transaction():
@@ -266,12 +268,14 @@ class SqlGallery(Gallery, Audit):
 
     def restore(self, family: str, version: int, *, actor: str = "") -> None:
         with self._transaction():
-            pruned = self.get(family, version)
-            if pruned.pruned_at is not None:
+            model_version = self.get(family, version)
+            if model_version.pruned_at is not None:
                 self._db.execute(f"DELETE FROM pruned {_WHERE_VERSION}", (family, version))
                 self._reindex(family, version)
-                data = {"digest": pruned.digest}
-                self._record(_AuditChange(self._clock.now(), actor, "restore", pruned.name, data))
+                data = {"digest": model_version.digest}
+                self._record(
+                    _AuditChange(self._clock.now(), actor, "restore", model_version.name, data)
+                )
 
     def move_alias(
         self,
@@ -287,19 +291,19 @@ class SqlGallery(Gallery, Audit):
         with self._transaction():
             if to is not None:
                 check_whole(self.get(family, to))
-            current = self._resolve_alias(family, alias)
-            if current != expect:
+            old_target = self._resolve_alias(family, alias)
+            if old_target != expect:
                 raise Conflict(
                     f"expected {alias} of {family} to be {_format_version(expect)}, "
-                    f"but it is {_format_version(current)}",
+                    f"but it is {_format_version(old_target)}",
                     "The alias has been moved. Check which version it points to, then retry.",
                 )
-            move = AliasMove(family, alias, to, current, self._clock.now(), actor, reason)
+            move = AliasMove(family, alias, to, old_target, self._clock.now(), actor, reason)
             self._write_alias_move(move)
-            for number in (current, to):
+            for number in (old_target, to):
                 if number is not None:
                     self._reindex(family, number)
-            data = {"alias": alias, "to": to, "from": current, "reason": reason}
+            data = {"alias": alias, "to": to, "from": old_target, "reason": reason}
             self._record(_AuditChange(move.at, actor, "move_alias", family, data))
             return move
 
@@ -321,9 +325,13 @@ class SqlGallery(Gallery, Audit):
     def verify(self) -> int:
         with self._read_access(), self._db.snapshot():
             entries = self.entries()
-            count, recorded, stored = verify_chain(entries), recorded_state(entries), self._state()
-        for kind, name in recorded.keys() | stored.keys():
-            if recorded.get((kind, name)) != stored.get((kind, name)):
+            count, expected_state, actual_state = (
+                verify_chain(entries),
+                recorded_state(entries),
+                self._state(),
+            )
+        for kind, name in expected_state.keys() | actual_state.keys():
+            if expected_state.get((kind, name)) != actual_state.get((kind, name)):
                 raise DamagedData(
                     f"{kind} {name} does not match the audit log",
                     "Restore the registry from a backup.",
@@ -340,8 +348,8 @@ class SqlGallery(Gallery, Audit):
             state["alias", (family, alias)] = number
         for family, number, name, text in self._db.execute("SELECT * FROM labels"):
             state["label", (f"{family}:{number}", name)] = text
-        for family, number, at in self._db.execute("SELECT * FROM pruned"):
-            state["pruned", f"{family}:{number}"] = at
+        for family, number, pruned_at in self._db.execute("SELECT * FROM pruned"):
+            state["pruned", f"{family}:{number}"] = pruned_at
         return state
 
     def _reindex(self, family: str, version: int) -> None:
@@ -367,14 +375,19 @@ class SqlGallery(Gallery, Audit):
     def _record(self, *changes: _AuditChange) -> None:
         """Appends changes to the audit log."""
         row = self._db.execute(f"{_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
-        last, rows = _entry_from_row(row) if row else None, []
-        for c in changes:
-            e = last = next_entry(
-                last, at=c.at, actor=c.actor, action=c.action, subject=c.subject, data=c.data
+        last_entry, rows = _entry_from_row(row) if row else None, []
+        for change in changes:
+            entry = last_entry = next_entry(
+                last_entry,
+                at=change.at,
+                actor=change.actor,
+                action=change.action,
+                subject=change.subject,
+                data=change.data,
             )
-            content = orjson.dumps(c.data, option=orjson.OPT_SORT_KEYS)
-            entry = (e.position, e.at, e.actor, e.action, e.subject, content)
-            rows.append((*entry, e.previous, e.hash))
+            content = orjson.dumps(change.data, option=orjson.OPT_SORT_KEYS)
+            fields = (entry.position, entry.at, entry.actor, entry.action, entry.subject, content)
+            rows.append((*fields, entry.previous, entry.hash))
         self._db.executemany("INSERT INTO audit VALUES ($1, $2, $3, $4, $5, $6, $7, $8)", rows)
 
     def _resolve_alias(self, family: str, alias: str) -> int | None:
@@ -386,9 +399,11 @@ class SqlGallery(Gallery, Audit):
         query = "SELECT count(*) FROM versions WHERE family = $1"
         (count,) = self._db.execute(query, (family,)).fetchone()
         if count:
-            what = f"alias {reference!r}" if isinstance(reference, str) else f"version {reference}"
+            subject = (
+                f"alias {reference!r}" if isinstance(reference, str) else f"version {reference}"
+            )
             return NotFound(
-                f"{family} has no {what}", f"See its {count} version(s) with tondo models list."
+                f"{family} has no {subject}", f"See its {count} version(s) with tondo models list."
             )
         families = self.families()
         suggestions = difflib.get_close_matches(family, families, 3) or families[:3]
@@ -440,14 +455,14 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
     Raises Conflict if the database has other versions.
     """
 
-    def copy(db: Connection) -> None:
+    def copy_tables(db: Connection) -> None:
         _upgrade(db)
         if copy_store(source_db, db, "audit", _TABLES_TO_COPY):
             fill_index(db)
 
-    who = "a registry copy operation"
-    with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
-        target.writer(SCHEMA, who, copy).close()
+    writer_name = "a registry copy operation"
+    with SqlGallery(source, clock, who=writer_name), closing(source.reader(SCHEMA)) as source_db:
+        target.writer(SCHEMA, writer_name, copy_tables).close()
 
 
 _TABLES_TO_COPY = ("versions", "aliases", "alias_moves", "labels", "pruned")
@@ -498,5 +513,7 @@ def _version_from_row(row: tuple[bytes, str, int | None]) -> ModelVersion:
 
 
 def _entry_from_row(row: tuple[Any, ...]) -> AuditEntry:
-    position, at, actor, action, subject, data, previous, digest = row
-    return AuditEntry(position, at, actor, action, subject, orjson.loads(data), previous, digest)
+    position, timestamp, actor, action, subject, data, previous_hash, digest = row
+    return AuditEntry(
+        position, timestamp, actor, action, subject, orjson.loads(data), previous_hash, digest
+    )

@@ -35,14 +35,14 @@ class _StoredCopy(NamedTuple):
 
 
 class StoredFolders:
-    """Named files and folders in object storage, read through the node's cache, ``near``.
+    """Named files and folders in object storage, read through the node's cache, ``local_cache``.
 
     Every method raises Unavailable if the storage fails.
     """
 
-    def __init__(self, storage: Storage, near: NearCopies) -> None:
+    def __init__(self, storage: Storage, local_cache: NearCopies) -> None:
         self._storage = storage
-        self._near = near
+        self._near = local_cache
 
     def put(self, source: Path, name: str = "") -> str:
         """Stores a file or folder, replacing any entry of that name, and returns its digest.
@@ -51,13 +51,17 @@ class StoredFolders:
         """
         digest = tree_digest(source)
         name = name or digest
-        local = self._near.path(digest, partial(copy_tree, source))
-        files = files_of(local) if local.is_dir() else [local]
+        local_path = self._near.path(digest, partial(copy_tree, source))
+        files = files_of(local_path) if local_path.is_dir() else [local_path]
         listing = {"digest": digest, "bytes": sum(file.stat().st_size for file in files)}
-        previous, id, folder = self._copies(name), secrets.token_hex(8), self._storage.at(name)
-        folder.upload(local, id)
-        folder.write(f"{id}{_LISTING_SUFFIX}", orjson.dumps(listing))
-        self._remove(copy for copy in previous if copy.is_complete)
+        old_copies, copy_id, folder = (
+            self._copies(name),
+            secrets.token_hex(8),
+            self._storage.at(name),
+        )
+        folder.upload(local_path, copy_id)
+        folder.write(f"{copy_id}{_LISTING_SUFFIX}", orjson.dumps(listing))
+        self._remove(copy for copy in old_copies if copy.is_complete)
         return digest
 
     def path(self, name: str, digest: str = "") -> Path:
@@ -86,8 +90,10 @@ class StoredFolders:
 
         Incomplete copies get an extra day, because they may still be uploading.
         """
-        old = [c for c in self._copies(name) if c.at + (0 if c.is_complete else DAY) < before]
-        self._remove(old)
+        old_copies = [
+            c for c in self._copies(name) if c.at + (0 if c.is_complete else DAY) < before
+        ]
+        self._remove(old_copies)
         return name not in self
 
     def keep_only(self, names: Collection[str]) -> None:
@@ -97,29 +103,31 @@ class StoredFolders:
     def _fetch(self, name: str, path: Path) -> None:
         """Downloads an entry, retrying if it is replaced during the download."""
         while True:
-            latest = self._latest(name)
-            self._storage.at(name).download(latest.id, path)
-            if self._latest(name) == latest:
+            latest_copy = self._latest(name)
+            self._storage.at(name).download(latest_copy.id, path)
+            if self._latest(name) == latest_copy:
                 return
             delete(path)
 
     def _latest(self, name: str) -> _StoredCopy:
-        complete = [copy for copy in self._copies(name) if copy.is_complete]
-        if not complete:
+        complete_copies = [copy for copy in self._copies(name) if copy.is_complete]
+        if not complete_copies:
             raise NotFound(f"{name} not found in the storage at {self._storage.root}")
-        return max(complete)
+        return max(complete_copies)
 
     def _copies(self, name: str = "") -> list[_StoredCopy]:
         """Lists the copies of one entry, or of all entries."""
         copies: dict[tuple[str, str], _StoredCopy] = {}
         for file in (self._storage.at(name) if name else self._storage).found():
             path = file.path.removeprefix(f"{self._storage.root}/")
-            name, id, *subpath = path.split("/")
-            is_listing = not subpath and id.endswith(_LISTING_SUFFIX) and file.size > 0
-            id = id.removesuffix(_LISTING_SUFFIX) if is_listing else id
-            copy = copies.get((name, id), _StoredCopy(0, name, id))
+            name, copy_id, *subpath = path.split("/")
+            is_listing = not subpath and copy_id.endswith(_LISTING_SUFFIX) and file.size > 0
+            copy_id = copy_id.removesuffix(_LISTING_SUFFIX) if is_listing else copy_id
+            copy = copies.get((name, copy_id), _StoredCopy(0, name, copy_id))
             modified_at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 truncates to seconds
-            copies[name, id] = _StoredCopy(modified_at, name, id, copy.is_complete or is_listing)
+            copies[name, copy_id] = _StoredCopy(
+                modified_at, name, copy_id, copy.is_complete or is_listing
+            )
         return list(copies.values())
 
     def _remove(self, copies: Iterable[_StoredCopy]) -> None:

@@ -24,15 +24,15 @@ _pinned_copies_lock = threading.Lock()
 
 
 class NearCopies:
-    """A local LRU cache of files and folders by digest, limited to ``most_bytes``.
+    """A local LRU cache of files and folders by digest, limited to ``max_bytes``.
 
     Copies in use are never evicted: each process locks the last 256 that it requested.
     """
 
-    def __init__(self, root: Path, most_bytes: int) -> None:
+    def __init__(self, root: Path, max_bytes: int) -> None:
         self._root = root
         self._copies = LocalArtifacts(root)
-        self._max_bytes = most_bytes
+        self._max_bytes = max_bytes
 
     def path(self, digest: str, fetch: Callable[[Path], object]) -> Path:
         """Returns the path of a verified copy, calling ``fetch`` to write it on a cache miss.
@@ -63,9 +63,9 @@ class NearCopies:
             size = self._copies.size(path.name)
             if used_bytes + size <= self._max_bytes or not self._remove_unused(path):
                 used_bytes += size
-        for part in self._root.glob("*/.part-*"):
-            if _used_at(part) < time.time() - _ABANDONED_SECONDS:
-                shutil.rmtree(part, ignore_errors=True)
+        for partial_copy in self._root.glob("*/.part-*"):
+            if _used_at(partial_copy) < time.time() - _ABANDONED_SECONDS:
+                shutil.rmtree(partial_copy, ignore_errors=True)
 
     def _remove_unused(self, path: Path) -> bool:
         """Evicts a cached copy. Returns False if a process has locked it."""
@@ -82,9 +82,9 @@ class NearCopies:
         return True
 
     def _remove(self, path: Path) -> None:
-        parts = path.parents[1]
+        staging_dir = path.parents[1]
         with (
-            tempfile.TemporaryDirectory(prefix=".part-", dir=parts) as folder,
+            tempfile.TemporaryDirectory(prefix=".part-", dir=staging_dir) as folder,
             suppress(FileNotFoundError),  # another process already removed it
         ):
             path.rename(Path(folder) / path.name)
