@@ -69,11 +69,11 @@ _log = logging.getLogger("tondo.serving")
 class PredictorReplica:
     """The Serve deployment: each replica is a process with one predictor."""
 
-    def __init__(self, build: BuildReplica, place: ReplicaGroup) -> None:
+    def __init__(self, build: BuildReplica, group: ReplicaGroup) -> None:
         log_as_json(_log)
         listen_on_own_address()
         enable_write_coalescing()
-        self._replica = build(place)
+        self._replica = build(group)
         self._replica.start()
         tune_interpreter()
         FastLane.open(self._replica.http)
@@ -188,7 +188,7 @@ def deploy(
     fixed-size group on at least two nodes.
     """
     places = tuple(places)
-    is_fixed = max_replicas <= replicas
+    is_fixed_size = max_replicas <= replicas
     deployment = serve.deployment(
         name=DEPLOYMENT,
         **_scaling(replicas, max_replicas, redundant_replicas, spare_s),
@@ -196,7 +196,9 @@ def deploy(
         max_queued_requests=max_in_flight,
         # A new version of a single replica starts before the old one ends; of several, one by one.
         max_surge_percent=100 if replicas == 1 else 0,
-        max_replicas_per_node=replicas - 1 if is_spread and is_fixed and replicas > 1 else None,
+        max_replicas_per_node=replicas - 1
+        if is_spread and is_fixed_size and replicas > 1
+        else None,
         ray_actor_options={"num_cpus": num_cpus, **_options_for(needs)},
         health_check_period_s=1,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
@@ -208,53 +210,58 @@ def deploy(
     )
 
 
-def _options_for(needs: ReplicaResources) -> dict[str, Any]:
+def _options_for(resources: ReplicaResources) -> dict[str, Any]:
     """Returns a replica's Ray actor options. GPU replicas may also run on training nodes."""
     options: dict[str, Any] = {"label_selector": FOR_SERVING}
-    if needs.gpus:
+    if resources.gpus:
         selector = {name: rule for name, rule in FOR_SERVING.items() if name != POOL}
-        options |= {"num_gpus": needs.gpus, "label_selector": selector}
-    if needs.gpu_type:
-        options["accelerator_type"] = needs.gpu_type
-    if needs.memory_gb:
-        options["memory"] = needs.memory_gb * 1e9
+        options |= {"num_gpus": resources.gpus, "label_selector": selector}
+    if resources.gpu_type:
+        options["accelerator_type"] = resources.gpu_type
+    if resources.memory_gb:
+        options["memory"] = resources.memory_gb * 1e9
     return options
 
 
 def _needs_in(options: Mapping[str, Any]) -> ReplicaResources:
     """Returns the resources requested in Ray actor options."""
-    memory = round((options.get("memory") or 0) / 1e9, 6)
+    memory_gb = round((options.get("memory") or 0) / 1e9, 6)
     return ReplicaResources(
-        options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory
+        options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory_gb
     )
 
 
-def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict[str, Any]:
+def _scaling(
+    min_replicas: int, max_replicas: int, redundant_replicas: int, downscale_delay_s: float
+) -> dict[str, Any]:
     """Returns Serve's options for the replica count and the graceful shutdown timeout."""
-    if maximum <= minimum:
-        return {"num_replicas": minimum, "graceful_shutdown_timeout_s": 2}
-    arguments = {"down_s": spare_s, "redundant": redundant}
+    if max_replicas <= min_replicas:
+        return {"num_replicas": min_replicas, "graceful_shutdown_timeout_s": 2}
+    arguments = {"down_s": downscale_delay_s, "redundant": redundant_replicas}
     policy = AutoscalingPolicy(policy_function=ByBusyTime, policy_kwargs=arguments)
-    scaling = AutoscalingConfig(
-        min_replicas=minimum,
-        max_replicas=maximum,
+    autoscaling_config = AutoscalingConfig(
+        min_replicas=min_replicas,
+        max_replicas=max_replicas,
         look_back_period_s=_LOOK_BACK_S,
         # The policy has its own delays.
         upscale_delay_s=0,
         downscale_delay_s=0,
         policy=policy,
     )
-    return {"autoscaling_config": scaling, "graceful_shutdown_timeout_s": _DRAIN_TIMEOUT_S}
+    return {
+        "autoscaling_config": autoscaling_config,
+        "graceful_shutdown_timeout_s": _DRAIN_TIMEOUT_S,
+    }
 
 
 def _target(
-    deployment: Any, build: BuildReplica, group: ReplicaGroup, are_asked: bool
+    deployment: Any, build: BuildReplica, group: ReplicaGroup, receives_traffic: bool
 ) -> serve.RunTarget:
     route: str | None = tier_path_prefix(group) or "/"
     if isinstance(group, str):
         # The replicas stay when only the route changes, and the model need not be loaded again.
         deployment = with_fixed_version(deployment)
-        route = dedicated_route_prefix(group) if are_asked else None
+        route = dedicated_route_prefix(group) if receives_traffic else None
     return serve.RunTarget(deployment.bind(build, group), app_name(group), route)
 
 
@@ -280,9 +287,9 @@ def end_own(model: str) -> None:
 def are_spread(groups: Iterable[int]) -> bool:
     """Whether these groups' running applications were deployed with ``is_spread``."""
     applications = serve_applications()
-    running = [applications[name] for name in map(app_name, groups) if name in applications]
-    deployments = [each["deployments"][DEPLOYMENT] for each in running if each["deployments"]]
-    return all(each["deployment_config"].get("max_replicas_per_node") for each in deployments)
+    running_apps = [applications[name] for name in map(app_name, groups) if name in applications]
+    deployments = [app["deployments"][DEPLOYMENT] for app in running_apps if app["deployments"]]
+    return all(app["deployment_config"].get("max_replicas_per_node") for app in deployments)
 
 
 def own_replicas() -> dict[str, DedicatedAppStatus]:
@@ -299,10 +306,10 @@ def _own(application: Mapping[str, Any]) -> DedicatedAppStatus:
     deployment = application["deployments"].get(DEPLOYMENT, {})
     replicas = deployment.get("replicas", ())
     options = deployment.get("deployment_config", {}).get("ray_actor_options") or {}
-    running = sum(replica["state"] == "RUNNING" for replica in replicas)
+    running_count = sum(replica["state"] == "RUNNING" for replica in replicas)
     state = ApplicationStatus(application["status"]).value
     return DedicatedAppStatus(
-        state, running, application.get("route_prefix") is not None, _needs_in(options)
+        state, running_count, application.get("route_prefix") is not None, _needs_in(options)
     )
 
 
@@ -360,8 +367,8 @@ def take_inputs(
             results += responses.results(timeout_s=timeout_s, return_exceptions=True)
         except Exception as error:  # none of its replicas can be reached
             results.append(error)
-    inputs = [each for each in results if not isinstance(each, Exception)]
-    return inputs, len(results) - len(inputs)
+    input_counts = [result for result in results if not isinstance(result, Exception)]
+    return input_counts, len(results) - len(input_counts)
 
 
 def set_models(
@@ -444,11 +451,11 @@ class RayEvents:
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
         """Sends events to the writer actor and returns its result, or re-raises its error."""
-        ids = current_ids()
+        trace_ids = current_ids()
         writer = self._writer = self._writer or await asyncio.to_thread(self._find_writer)
         try:
             # In a thread, because copying a large body would block predictions.
-            response = await asyncio.to_thread(writer.push.remote, source, body, lines, ids)
+            response = await asyncio.to_thread(writer.push.remote, source, body, lines, trace_ids)
             result: Mapping[str, object] = await response
         except RayTaskError as error:
             raise getattr(error, "cause", error) from None
@@ -496,8 +503,10 @@ class RayExporter:
 
     def _metric(self, kind: str, name: str, labels: Mapping[str, str], **options: Any) -> Any:
         if name not in self._metrics:
-            kinds = serve_metrics if _is_serves(name) else ray_metrics
-            self._metrics[name] = getattr(kinds, kind)(name, tag_keys=tuple(labels), **options)
+            metrics_module = serve_metrics if _is_serves(name) else ray_metrics
+            self._metrics[name] = getattr(metrics_module, kind)(
+                name, tag_keys=tuple(labels), **options
+            )
         return self._metrics[name]
 
 

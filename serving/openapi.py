@@ -43,8 +43,8 @@ def type_schema(dtype: str) -> Schema:
     if dtype.startswith("list<"):
         return {"type": ["array", "null"], "items": type_schema(dtype[5:-1])}
     if dtype.startswith("map<"):
-        item = dtype[4:-1].split(",", 1)[1].strip()
-        return {"type": ["object", "null"], "additionalProperties": type_schema(item)}
+        value_type = dtype[4:-1].split(",", 1)[1].strip()
+        return {"type": ["object", "null"], "additionalProperties": type_schema(value_type)}
     return _SCALARS[dtype]
 
 
@@ -52,17 +52,18 @@ def native_body(shape: RequestShape | None = None) -> Schema:
     """Returns the prediction or feature request schema; generic if ``shape`` is None."""
     if shape is None:
         row = _object_schema({"entities": _ANY_OBJECT, "request": _ANY_OBJECT})
-        at: dict[str, Schema] = {"at": _TIME}
+        time_property: dict[str, Schema] = {"at": _TIME}
     else:
-        parts = {"entities": shape.keys, "request": shape.fields}
-        required = [name for name, fields in parts.items() if fields]
+        fields_by_section = {"entities": shape.keys, "request": shape.fields}
+        required_sections = [name for name, fields in fields_by_section.items() if fields]
         row = _object_schema(
-            {name: _fields_schema(fields) for name, fields in parts.items()}, required
+            {name: _fields_schema(fields) for name, fields in fields_by_section.items()},
+            required_sections,
         )
-        at = {"at": _TIME} if shape.replay else {}
+        time_property = {"at": _TIME} if shape.replay else {}
     rows = {"type": "array", "items": row, "minItems": 1, "maxItems": MAX_ROWS}
-    single = {**row, "properties": {**row["properties"], **at}}
-    return {"anyOf": [single, _object_schema({"rows": rows, **at}, ["rows"])]}
+    single_row_schema = {**row, "properties": {**row["properties"], **time_property}}
+    return {"anyOf": [single_row_schema, _object_schema({"rows": rows, **time_property}, ["rows"])]}
 
 
 def _fields_schema(fields: Sequence[Field]) -> Schema:
@@ -127,32 +128,32 @@ _PARTS = {"parts": {"type": "object", "additionalProperties": _MODEL}}
 _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
-def prediction_schema(answer: Answer | None = None) -> Schema:
-    """Returns the prediction response schema; generic if ``answer`` is None."""
-    has_classes = answer is None or answer.kind == "classes"
+def prediction_schema(output_spec: Answer | None = None) -> Schema:
+    """Returns the prediction response schema; generic if ``output_spec`` is None."""
+    has_classes = output_spec is None or output_spec.kind == "classes"
     return _object_schema(
         {
-            "predictions": {"type": "array", "items": _predicted_value_schema(answer)},
+            "predictions": {"type": "array", "items": _predicted_value_schema(output_spec)},
             "model": _MODEL,
             "degradation": _DEGRADATION,
             "request_id": _STRING,
             **({"predicted_classes": _CLASSES} if has_classes else {}),
             **_PROVENANCE,
-            **(_PARTS if answer is None else {}),  # a chain has no document of its own
+            **(_PARTS if output_spec is None else {}),  # a chain has no document of its own
         },
         ["predictions", "model", "degradation", "request_id"],
     )
 
 
-def _predicted_value_schema(answer: Answer | None) -> Schema:
-    if answer is None:
+def _predicted_value_schema(output_spec: Answer | None) -> Schema:
+    if output_spec is None:
         return {"anyOf": [_NUMBER, _NUMBER_MAP, _NUMBERS]}
-    if answer.is_single:
+    if output_spec.is_single:
         return _NUMBER
     # A fallback may have other classes.
     return (
-        {**_NUMBER_MAP, "properties": dict.fromkeys(answer.names, _NUMBER)}
-        if answer.names
+        {**_NUMBER_MAP, "properties": dict.fromkeys(output_spec.names, _NUMBER)}
+        if output_spec.names
         else _NUMBERS
     )
 
@@ -276,12 +277,12 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
 def _build_operation(
     route: Route, requests: Mapping[str, Schema], responses: Mapping[str, Schema], path: str
 ) -> dict[str, Any]:
-    arguments = re.findall(r"{(\w+)}", path)
+    path_parameters = re.findall(r"{(\w+)}", path)
     operation_id = "_".join([route.operation, *re.findall(r"{(\w+)}", route.path)])
     operation: dict[str, Any] = {
         "operationId": operation_id,
         "summary": route.says,
-        "parameters": [_path_parameter(name) for name in arguments],
+        "parameters": [_path_parameter(name) for name in path_parameters],
         "responses": {
             "200": _success_response(route.operation, responses),
             **_error_responses(route),
@@ -316,16 +317,16 @@ def _extra_content(operation: str) -> dict[str, Any]:
 
 def _error_responses(route: Route) -> dict[str, Any]:
     """Returns the OpenAPI error responses for a route."""
-    excluded = {405}
+    excluded_statuses = {405}
     if route.is_open:
-        excluded |= {401, 403}
+        excluded_statuses |= {401, 403}
     if route.operation not in REQUESTS:
-        excluded |= {400, 413}
+        excluded_statuses |= {400, 413}
     if "{" not in route.path:
-        excluded |= {404}
+        excluded_statuses |= {404}
     if route.operation != "events":
-        excluded |= {409}
-    statuses = [status for status in TITLES if status not in excluded]
+        excluded_statuses |= {409}
+    statuses = [status for status in TITLES if status not in excluded_statuses]
     return {str(status): {"$ref": f"#/components/responses/{status}"} for status in statuses}
 
 

@@ -145,11 +145,15 @@ class Predictor:
 
     def swap(self, loaded: Loaded, policies: Policies = NO_POLICIES) -> None:
         """Replaces the served models and services, starting with the next request."""
-        before, after = self._loaded.models, loaded.models
+        old_models, new_models = self._loaded.models, loaded.models
         self._loaded, self.policies = loaded, policies
         self._watched = self._watched.with_policies(
             policies,
-            lambda name: name in before and name in after and before[name].key == after[name].key,
+            lambda name: (
+                name in old_models
+                and name in new_models
+                and old_models[name].key == new_models[name].key
+            ),
         )
 
     def predict(
@@ -159,18 +163,20 @@ class Predictor:
 
         Raises UnknownModel, NotLoaded, and BadInput with the reason if the body is invalid.
         """
-        loaded = self._loaded
-        desired, trial = loaded.models.get(name), loaded.trials.get(name)
-        if desired is None and name not in loaded.refused:
+        loaded_state = self._loaded
+        desired_model, trial = loaded_state.models.get(name), loaded_state.trials.get(name)
+        if desired_model is None and name not in loaded_state.refused:
             policy = self.policies.get(name)
             if policy is not None and policy.chain:
                 return self._predict_chain(policy, read_request(body), request_id, explain)
         try:
-            desired = desired or self._served_version(name)  # raises the reason if it is not served
+            desired_model = desired_model or self._served_version(
+                name
+            )  # raises the reason if it is not served
             if trial is not None:
-                response = self._predict_with_trial(trial, desired, body, request_id, explain)
+                response = self._predict_with_trial(trial, desired_model, body, request_id, explain)
             else:
-                response = self._predict_with_model(name, desired, body, request_id, explain)
+                response = self._predict_with_model(name, desired_model, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
             fallback = predict_with_fallback(self.model, self._call_model, policy, body, error, now)
@@ -191,25 +197,31 @@ class Predictor:
         try:
             shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
         except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
-            what = f"a model in chain {policy.model!r} is not ready: {error.what}"
-            raise Unavailable(what, "Run tondo status to check the model's deployment.") from None
-        run, started = ChainRun(chain, request, shapes), perf_counter_ns()
+            message = f"a model in chain {policy.model!r} is not ready: {error.what}"
+            raise Unavailable(
+                message, "Run tondo status to check the model's deployment."
+            ) from None
+        run, start_ns = ChainRun(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
             indexes, part_request = run.rows_for(part)
             if indexes:
-                id = f"{request_id}.{part.name}"
-                response = snapshot.predict(part.model, part_request, id, explain=explain)
+                part_request_id = f"{request_id}.{part.name}"
+                response = snapshot.predict(
+                    part.model, part_request, part_request_id, explain=explain
+                )
                 run.note(part, indexes, response)
         now, shape = self.clock.now(), run.shape(policy.model)
         version = Version(policy.model, 0, CHAIN)
-        q = shape.time(request, now)
-        scored = ScoreResult(run.predictions(), run.served(q), run.degradation())
+        query_time = shape.time(request, now)
+        score_result = ScoreResult(run.predictions(), run.served(query_time), run.degradation())
         rows = [{**row.entities, **row.request} for row in request.rows]
         names = [spec.name for spec in (*shape.keys, *shape.fields)]
         rows = [{name: row.get(name) for name in names} for row in rows]
-        latency_us = (perf_counter_ns() - started) // 1_000
-        self._log.record(PredictionEntry(request_id, version, shape, rows, now, scored, latency_us))
-        return {**_build_response(version, scored, request_id), "parts": run.versions}
+        latency_us = (perf_counter_ns() - start_ns) // 1_000
+        self._log.record(
+            PredictionEntry(request_id, version, shape, rows, now, score_result, latency_us)
+        )
+        return {**_build_response(version, score_result, request_id), "parts": run.versions}
 
     def scores(
         self, name: str, model: LoadedModel, matrix: NDArray[np.float32]
@@ -231,99 +243,110 @@ class Predictor:
         return fallback
 
     def _predict_with_trial(
-        self, trial: Trial, current: DesiredModel, body: object, request_id: str, explain: bool
+        self,
+        trial: Trial,
+        current_model: DesiredModel,
+        body: object,
+        request_id: str,
+        explain: bool,
     ) -> dict[str, object]:
         """Predicts with one arm of a split. The current version validates the body."""
-        request, plan = read_request(body), self._ready_model(current).plan
+        request, plan = read_request(body), self._ready_model(current_model).plan
         rows = plan.rows(request)
         plan.time(request, 0)
 
         def predict_arm(arm: str, limit: int | None) -> dict[str, Any]:
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
-            desired, read = self._served_version(arm), (plan, rows[:limit])
-            return self._predict_with_model(arm, desired, subset, request_id, explain, read)
+            desired_model, parsed_request = self._served_version(arm), (plan, rows[:limit])
+            return self._predict_with_model(
+                arm, desired_model, subset, request_id, explain, parsed_request
+            )
 
         return trial.answer(rows, [key.name for key in plan.keys], predict_arm)
 
     def _predict_with_model(
         self,
         name: str,
-        desired: DesiredModel,
+        desired_model: DesiredModel,
         body: object,
         request_id: str,
         explain: bool,
-        parsed: tuple[RequestShape, Rows] | None = None,
+        parsed_request: tuple[RequestShape, Rows] | None = None,
     ) -> dict[str, object]:
-        """Predicts with one model version, reusing the ``parsed`` request if provided."""
-        started = perf_counter_ns()
-        model, arm = self._ready_model(desired), desired.arm
+        """Predicts with one model version, reusing the ``parsed_request`` request if provided."""
+        start_ns = perf_counter_ns()
+        model, arm = self._ready_model(desired_model), desired_model.arm
         request = read_request(body)
-        if parsed is not None and parsed[0] is not model.plan:
-            request, parsed = restrict_request(request, model.plan), None
-        rows: Rows = model.plan.rows(request) if parsed is None else parsed[1]
+        if parsed_request is not None and parsed_request[0] is not model.plan:
+            request, parsed_request = restrict_request(request, model.plan), None
+        rows: Rows = model.plan.rows(request) if parsed_request is None else parsed_request[1]
         now = self.clock.now()
-        q = model.plan.time(request, now)
-        scored = self._watched.call(name, model.check, model.score, rows, q)
-        if scored.degradation.level and arm != SHADOW:
-            self._check_degradation(name if arm == CURRENT else model_of(name), scored)
-        latency_us = self._record_latency(name, started)
+        query_time = model.plan.time(request, now)
+        score_result = self._watched.call(name, model.check, model.score, rows, query_time)
+        if score_result.degradation.level and arm != SHADOW:
+            self._check_degradation(name if arm == CURRENT else model_of(name), score_result)
+        latency_us = self._record_latency(name, start_ns)
         version = with_arm(model.version, arm)
         self._log.record(
-            PredictionEntry(request_id, version, model.plan, rows, now, scored, latency_us)
+            PredictionEntry(request_id, version, model.plan, rows, now, score_result, latency_us)
         )
         if arm != SHADOW:
-            self._count_states(scored.served)
-        return _build_response(version, scored, request_id, model.plan if explain else None, q)
+            self._count_states(score_result.served)
+        return _build_response(
+            version, score_result, request_id, model.plan if explain else None, query_time
+        )
 
-    def _count_states(self, served: Sequence[Served]) -> None:
+    def _count_states(self, served_rows: Sequence[Served]) -> None:
         rows = (
-            served.states() if isinstance(served, ServedBatch) else [row.states for row in served]
+            served_rows.states()
+            if isinstance(served_rows, ServedBatch)
+            else [row.states for row in served_rows]
         )
         for states in rows:
             self._metrics.states(states)
 
     def _call_model(
-        self, name: str, check: Check | None, work: Callable[..., T], *arguments: object
+        self, name: str, check: Check | None, function: Callable[..., T], *arguments: object
     ) -> T:
         """Calls a model through its circuit breaker and records the latency."""
-        started = perf_counter_ns()
-        result = self._watched.call(name, check, work, *arguments)
-        self._record_latency(name, started)
+        start_ns = perf_counter_ns()
+        result = self._watched.call(name, check, function, *arguments)
+        self._record_latency(name, start_ns)
         return result
 
-    def _record_latency(self, name: str, started: int) -> int:
+    def _record_latency(self, name: str, start_ns: int) -> int:
         """Returns a call's latency (µs), and starts watching the model if it was slow."""
-        latency_us = (perf_counter_ns() - started) // 1_000
+        latency_us = (perf_counter_ns() - start_ns) // 1_000
         if latency_us > _SLOW_CALL_US:
             self._watched.took(name, latency_us)
         return latency_us
 
-    def _check_degradation(self, name: str, scored: ScoreResult) -> None:
+    def _check_degradation(self, name: str, score_result: ScoreResult) -> None:
         """Counts a degraded prediction. Raises NoFeatures to trigger the fallback."""
-        level = scored.degradation.level
-        if level > 1 and has_no_features(scored.served) and self.has_fallback(name):
+        level = score_result.degradation.level
+        if level > 1 and has_no_features(score_result.served) and self.has_fallback(name):
             raise NoFeatures("the online store did not respond, and some features have no default")
         self.degraded[name] += 1
         self._metrics.count("tondo_degraded_total", level=str(level))
 
-    def _count_fallback(self, name: str, scored: ScoreResult) -> None:
+    def _count_fallback(self, name: str, score_result: ScoreResult) -> None:
         self.degraded[name] += 1
-        self.fallback_counts.add_fallback(name, scored.degradation.reason)
+        self.fallback_counts.add_fallback(name, score_result.degradation.reason)
         self._metrics.count("tondo_degraded_total", level="4")
-        self._metrics.count("tondo_fallbacks_total", reason=scored.degradation.reason)
+        self._metrics.count("tondo_fallbacks_total", reason=score_result.degradation.reason)
 
     def _fallback_response(
         self, fallback: FallbackAnswer, request_id: str, explain: bool
     ) -> dict[str, object]:
-        version, scored, model = fallback.version, fallback.scored, fallback.model
+        version, score_result, model = fallback.version, fallback.scored, fallback.model
         if model is None:
-            return _build_response(version, scored, request_id)
+            return _build_response(version, score_result, request_id)
         now = self.clock.now()
         self._log.record(
-            PredictionEntry(request_id, version, model.plan, fallback.rows, now, scored, 0)
+            PredictionEntry(request_id, version, model.plan, fallback.rows, now, score_result, 0)
         )
         return _build_response(
-            version, scored, request_id, model.plan if explain else None, fallback.q
+            version, score_result, request_id, model.plan if explain else None, fallback.q
         )
 
     def features(
@@ -333,14 +356,16 @@ class Predictor:
         service = self._service(name)
         request = read_request(body)
         rows = service.plan.rows(request)
-        q = service.plan.time(request, self.clock.now())
-        served = [*service.reader.read(rows, [q] * len(rows))]
-        feature_rows = [_features_row(service.plan, row, q, explain) for row in served]
-        self._count_states(served)
+        query_time = service.plan.time(request, self.clock.now())
+        served_rows = [*service.reader.read(rows, [query_time] * len(rows))]
+        feature_rows = [
+            _features_row(service.plan, row, query_time, explain) for row in served_rows
+        ]
+        self._count_states(served_rows)
         return {
             "service": name,
             "rows": feature_rows,
-            "degradation": degradation_of(service.plan.outputs, served).data(),
+            "degradation": degradation_of(service.plan.outputs, served_rows).data(),
             "request_id": request_id,
         }
 
@@ -352,9 +377,9 @@ class Predictor:
     def models(self) -> list[dict[str, object]]:
         """Lists the served models, with request schemas for the loaded models."""
         return [
-            _describe_model(name, desired, self._models.peek(desired.key))
-            for name, desired in sorted(self._loaded.models.items())
-            if desired.arm == CURRENT
+            _describe_model(name, desired_model, self._models.peek(desired_model.key))
+            for name, desired_model in sorted(self._loaded.models.items())
+            if desired_model.arm == CURRENT
         ]
 
     def has_fallback(self, name: str) -> bool:
@@ -367,37 +392,37 @@ class Predictor:
 
         Raises UnknownModel, and NotLoaded if it is not in memory.
         """
-        desired = self._served_version(name)
-        if version and version != str(desired.version):
+        desired_model = self._served_version(name)
+        if version and version != str(desired_model.version):
             raise UnknownModel(
                 f"version {version} of model {name!r} is not served",
-                f"Use version {desired.version}.",
+                f"Use version {desired_model.version}.",
             )
-        return self._ready_model(desired)
+        return self._ready_model(desired_model)
 
     def _served_version(self, name: str) -> DesiredModel:
         """Returns a model's serving version. Raises UnknownModel or DidNotLoad."""
-        loaded = self._loaded
-        if (desired := loaded.models.get(name)) is not None:
-            return desired
-        if name in loaded.refused:
+        loaded_state = self._loaded
+        if (desired_model := loaded_state.models.get(name)) is not None:
+            return desired_model
+        if name in loaded_state.refused:
             raise DidNotLoad(f"model {name!r} failed to load", "Run: tondo status")
         # 404, not 503: only a training run or a rollout helps, and a retry does not.
         if (policy := self.policies.get(name)) is not None and not policy.chain:
-            what = f"model {name!r} is not served: its deployment has no version ready yet"
-            raise UnknownModel(what, "To check the deployment's progress, run: tondo status")
+            message = f"model {name!r} is not served: its deployment has no version ready yet"
+            raise UnknownModel(message, "To check the deployment's progress, run: tondo status")
         raise UnknownModel(
-            f"model {name!r} is not served", suggest_names(name, list(loaded.models))
+            f"model {name!r} is not served", suggest_names(name, list(loaded_state.models))
         )
 
-    def _ready_model(self, desired: DesiredModel) -> LoadedModel:
+    def _ready_model(self, desired_model: DesiredModel) -> LoadedModel:
         """Returns a model that this thread can call. Raises NotLoaded or NeedsThread."""
-        key = desired.key
+        key = desired_model.key
         model = self._held_model(key) if key in self._held else self._models.get(key)
         if model is None:
-            raise NotLoaded(desired)
-        if model.kinds and not self.may_wait and desired.arm != SHADOW:
-            raise NeedsThread(desired)
+            raise NotLoaded(desired_model)
+        if model.kinds and not self.may_wait and desired_model.arm != SHADOW:
+            raise NeedsThread(desired_model)
         return model
 
     def _held_model(self, key: str) -> LoadedModel:
@@ -418,15 +443,15 @@ class Predictor:
             try:
                 if executor is None:
                     return answer(predictor)
-                work = partial(copy_context().run, answer, predictor)
-                return await asyncio.get_running_loop().run_in_executor(executor, work)
+                run_in_context = partial(copy_context().run, answer, predictor)
+                return await asyncio.get_running_loop().run_in_executor(executor, run_in_context)
             except NotLoaded as error:
-                desired, needs_thread = error.desired, isinstance(error, NeedsThread)
+                desired_model, needs_thread = error.desired, isinstance(error, NeedsThread)
             if needs_thread:
                 predictor = predictor._snapshot(predictor.loaded, predictor._held, may_wait=True)
                 executor = _SUBPROCESS_WAIT_POOL
             else:
-                predictor = await predictor.having(desired)
+                predictor = await predictor.having(desired_model)
 
     async def having(
         self, desired: DesiredModel | None = None, *, wanted: DesiredModel | None = None
@@ -441,21 +466,27 @@ class Predictor:
             raise TypeError("having() missing 1 required argument: 'desired'")
         while True:
             model = await load_within_deadline(self._models, desired)
-            loaded = self._loaded
-            latest = loaded.models.get(desired.name, desired)
-            if latest.key == desired.key:
+            loaded_state = self._loaded
+            latest_model = loaded_state.models.get(desired.name, desired)
+            if latest_model.key == desired.key:
                 break
-            desired = latest  # another version was deployed while this one was loaded
-        return self._snapshot(loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
+            desired = latest_model  # another version was deployed while this one was loaded
+        return self._snapshot(
+            loaded_state, {**self._held, desired.key: model}, may_wait=self.may_wait
+        )
 
-    def _snapshot(self, loaded: Loaded, held: HeldModels, *, may_wait: bool) -> Predictor:
+    def _snapshot(self, loaded_state: Loaded, models: HeldModels, *, may_wait: bool) -> Predictor:
         """Returns a per-request copy of the predictor that is isolated from later model swaps.
 
-        Models in ``held`` remain usable after eviction. The copy is shallow, so it shares the
+        Models in ``models`` remain usable after eviction. The copy is shallow, so it shares the
         cache, log and counters, and preserves subclass overrides.
         """
         snapshot = copy.copy(self)
-        snapshot._loaded, snapshot._held, snapshot.may_wait = loaded, held, may_wait
+        snapshot._loaded, snapshot._held, snapshot.may_wait = (
+            loaded_state,
+            models,
+            may_wait,
+        )
         return snapshot
 
     def _service(self, name: str) -> OnlineFeatures:
@@ -468,50 +499,52 @@ class Predictor:
 
 def _build_response(
     version: Version,
-    scored: ScoreResult,
+    score_result: ScoreResult,
     request_id: str,
     plan: RequestShape | None = None,
-    q: int = 0,
+    query_time: int = 0,
 ) -> dict[str, object]:
     """Builds the response, with feature provenance if ``plan`` is given."""
     response: dict[str, object] = {
-        "predictions": scored.predictions,
+        "predictions": score_result.predictions,
         "model": version.data(),
-        "degradation": scored.degradation.data(),
+        "degradation": score_result.degradation.data(),
         "request_id": request_id,
     }
-    if scored.classes:
-        response["predicted_classes"] = scored.classes
+    if score_result.classes:
+        response["predicted_classes"] = score_result.classes
     if plan is not None:
-        response["provenance"] = [provenance(plan, row, q) for row in scored.served]
+        response["provenance"] = [provenance(plan, row, query_time) for row in score_result.served]
     return response
 
 
-def _features_row(plan: RequestShape, row: Served, q: int, explain: bool) -> dict[str, object]:
+def _features_row(
+    plan: RequestShape, row: Served, query_time: int, explain: bool
+) -> dict[str, object]:
     response: dict[str, object] = {
         "values": plan.named(row.values),
         "states": dict(zip(plan.outputs, row.states, strict=True)),
     }
     if explain:
-        response["provenance"] = provenance(plan, row, q)
+        response["provenance"] = provenance(plan, row, query_time)
     return response
 
 
 def _describe_model(
-    name: str, desired: DesiredModel, model: LoadedModel | None
+    name: str, desired_model: DesiredModel, model: LoadedModel | None
 ) -> dict[str, object]:
     description: dict[str, object] = {
         "name": name,
-        "version": desired.version,
-        "arm": desired.arm,
-        "digest": desired.digest,
+        "version": desired_model.version,
+        "arm": desired_model.arm,
+        "digest": desired_model.digest,
         "loaded": model is not None,
     }
     if model is None:
         return description
     return {
         **description,
-        **with_arm(model.version, desired.arm).data(),
+        **with_arm(model.version, desired_model.arm).data(),
         "answer": model.answer.data(),
         "service": model.plan.service,
         "entities": {key.name: key.dtype for key in model.plan.keys},

@@ -66,8 +66,10 @@ class RefusalBuffer:
         """Writes the buffered refusals. Returns False on failure, and retries later."""
         with self._writing:
             with self._lock:
-                callers, self._counts = self._counts.values(), {}
-            batch = {refusal: count for counts in callers for refusal, count in counts.items()}
+                caller_counts, self._counts = self._counts.values(), {}
+            batch = {
+                refusal: count for counts in caller_counts for refusal, count in counts.items()
+            }
             try:
                 if batch:
                     self._write(batch)

@@ -133,15 +133,15 @@ class Replica:
         length = len(body) if isinstance(body, bytes) else _ROW_BYTES * len(body.get("rows", ()))
         headers = headers_of(length, None if timeout_s is None else int(timeout_s * SECOND))
         call = Call(path, headers, operation=operation, id=str(request_id))
-        reply: dict[str, object] = await self.app.handler.handle(call)
-        return reply
+        response: dict[str, object] = await self.app.handler.handle(call)
+        return response
 
     def traffic(self) -> Traffic:
         """Returns per-model traffic statistics since the replica started."""
-        degraded, traffic = self.predictor.degraded, self.app.admission.traffic()
+        degraded_counts, traffic = self.predictor.degraded, self.app.admission.traffic()
         return {
-            model: (failed, degraded[model], latencies)
-            for model, (failed, latencies) in traffic.items()
+            model: (failure_count, degraded_counts[model], latencies)
+            for model, (failure_count, latencies) in traffic.items()
         }
 
     def flush(self) -> LogCounts:

@@ -100,7 +100,7 @@ class RpcServer:
         """Starts listening and returns the port. Raises Unavailable if the address is in use."""
         self._server = grpc.aio.server(options=_OPTIONS, maximum_concurrent_rpcs=MAX_IN_FLIGHT)
         # The generated class would log a traceback for every call that is not implemented.
-        calls = {
+        method_handlers = {
             name: grpc.unary_unary_rpc_method_handler(
                 partial(self._handle, operation),
                 request_deserializer=getattr(messages, f"{name}Request").FromString,
@@ -110,7 +110,7 @@ class RpcServer:
         }
         service = "inference.GRPCInferenceService"
         self._server.add_generic_rpc_handlers(
-            (grpc.method_handlers_generic_handler(service, calls),)
+            (grpc.method_handlers_generic_handler(service, method_handlers),)
         )
         try:
             port: int = self._server.add_insecure_port(self._address)
@@ -131,8 +131,10 @@ class RpcServer:
             return await self._handler.handle(call)
         except Exception as error:
             code = _GRPC_STATUS_CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
-            log_id = ("x-request-id", call.id)
-            await context.abort(code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (log_id,))
+            request_id_header = ("x-request-id", call.id)
+            await context.abort(
+                code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (request_id_header,)
+            )
 
 
 def _to_http_call(operation: ServedOperation, message: Any, context: Any) -> Call:
@@ -163,32 +165,35 @@ _CONTENT_FIELDS = {
 
 def read_message(message: Any) -> InferRequest:
     """Parses a gRPC ``ModelInferRequest``. Raises BadInput if it is invalid."""
-    raw = message.raw_input_contents
-    if raw and len(raw) != len(message.inputs):
+    raw_contents = message.raw_input_contents
+    if raw_contents and len(raw_contents) != len(message.inputs):
         raise BadInput(
-            f"raw_input_contents has {len(raw)} entries for {len(message.inputs)} inputs",
+            f"raw_input_contents has {len(raw_contents)} entries for {len(message.inputs)} inputs",
             "Send one entry per input, or put the values in contents.",
         )
     request = {
         "id": message.id,
         "inputs": [
-            _tensor_to_dict(item, raw[i] if raw else None) for i, item in enumerate(message.inputs)
+            _tensor_to_dict(tensor, raw_contents[i] if raw_contents else None)
+            for i, tensor in enumerate(message.inputs)
         ],
         "outputs": [
-            {"name": item.name, "parameters": _parameters_to_dict(item.parameters)}
-            for item in message.outputs
+            {"name": tensor.name, "parameters": _parameters_to_dict(tensor.parameters)}
+            for tensor in message.outputs
         ],
-        "parameters": {"binary_data_output": bool(raw)},
+        "parameters": {"binary_data_output": bool(raw_contents)},
     }
-    content = raw[0] if len(raw) == 1 else b"".join(raw)
+    content = raw_contents[0] if len(raw_contents) == 1 else b"".join(raw_contents)
     return parse_infer_request(request, RawBytes(memoryview(content)))
 
 
 def metadata_message(metadata: dict[str, Any]) -> Any:
     """Converts model metadata to protobuf, which has no field for column names."""
     tensors = {
-        side: [{k: v for k, v in item.items() if k != "parameters"} for item in metadata[side]]
-        for side in ("inputs", "outputs")
+        direction: [
+            {k: v for k, v in tensor.items() if k != "parameters"} for tensor in metadata[direction]
+        ]
+        for direction in ("inputs", "outputs")
     }
     return messages.ModelMetadataResponse(**{**metadata, **tensors})
 
@@ -213,16 +218,21 @@ def response_message(result: InferResult) -> Any:
     return message
 
 
-def _tensor_to_dict(tensor: Any, raw: bytes | None) -> dict[str, Any]:
+def _tensor_to_dict(tensor: Any, raw_content: bytes | None) -> dict[str, Any]:
     data = {"name": tensor.name, "datatype": tensor.datatype, "shape": list(tensor.shape)}
-    if raw is not None:
-        return {**data, "parameters": {"binary_data_size": len(raw)}}
+    if raw_content is not None:
+        return {**data, "parameters": {"binary_data_size": len(raw_content)}}
     field_name = _CONTENT_FIELDS.get(tensor.datatype)
     return {**data, "data": list(getattr(tensor.contents, field_name))} if field_name else data
 
 
 def _parameters_to_dict(parameters: Any) -> dict[str, Any]:
     choices = (
-        (name, item, item.WhichOneof("parameter_choice")) for name, item in parameters.items()
+        (name, parameter, parameter.WhichOneof("parameter_choice"))
+        for name, parameter in parameters.items()
     )
-    return {name: getattr(item, choice) for name, item, choice in choices if choice is not None}
+    return {
+        name: getattr(parameter, choice)
+        for name, parameter, choice in choices
+        if choice is not None
+    }

@@ -65,10 +65,16 @@ class ReadPath:
         self.keys = [key_bytes([entity]) or b"" for entity in range(ENTITIES)]
         self.store.write_tail(version, ((key, cell) for key in self.keys))
         self.store.publish(version)
-        actor, shared = self._add_cache(self.store, "cache actor"), MemoryTier(self.clock)
+        actor_cache, shared_tier = (
+            self._add_cache(self.store, "cache actor"),
+            MemoryTier(self.clock),
+        )
         self.replicas = [
             FeatureReader(
-                plan, self._add_cache(actor, "L2", shared), cache_us=L1_US, clock=self.clock
+                plan,
+                self._add_cache(actor_cache, "L2", shared_tier),
+                cache_us=L1_US,
+                clock=self.clock,
             )
             for _ in range(2)
         ]
@@ -81,19 +87,24 @@ class ReadPath:
 
     def read(self, replica: int, entity: int) -> tuple[str, int]:
         """Sends one request; returns the tier that served it and the value's age (µs)."""
-        (served,) = self.replicas[replica].read([{"entity": entity}], [self.clock.now()])
-        return served.tiers["seen"]
+        (served_row,) = self.replicas[replica].read([{"entity": entity}], [self.clock.now()])
+        return served_row.tiers["seen"]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Measures the hit rate at each request rate, with ``size`` requests per rate."""
-    weights, hits, expected, max_age = _zipf_weights(), dict[int, float](), dict[int, float](), 0
-    requests = {
+    weights, hit_rates, expected_hit_rates, max_age = (
+        _zipf_weights(),
+        dict[int, float](),
+        dict[int, float](),
+        0,
+    )
+    request_counts = {
         rate: resolve_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
     }
     for rate in REQUESTS:
-        hits[rate], age = _measure_hit_rate(weights, rate, requests[rate])
-        expected[rate] = float(
+        hit_rates[rate], age = _measure_hit_rate(weights, rate, request_counts[rate])
+        expected_hit_rates[rate] = float(
             (weights * hit_probability(weights * rate, SHARED_US / SECOND)).sum()
         )
         max_age = max(max_age, age)
@@ -102,14 +113,19 @@ def run(platform: Platform, size: int | None = None) -> Json:
         seed=SEED,
         baseline="Σ p·λT/(1+λT), the theoretical hit rate of an unbounded cache, T = 300 s",
         values={
-            **{f"hit_rate_{rate}": round(hits[rate], 4) for rate in REQUESTS},
-            **{f"expected_hit_rate_{rate}": round(expected[rate], 4) for rate in REQUESTS},
+            **{f"hit_rate_{rate}": round(hit_rates[rate], 4) for rate in REQUESTS},
+            **{
+                f"expected_hit_rate_{rate}": round(expected_hit_rates[rate], 4) for rate in REQUESTS
+            },
             "max_age_s": round(max_age / SECOND, 3),
-            "requests": sum(requests.values()),
+            "requests": sum(request_counts.values()),
             "entities": ENTITIES,
             "started_from": "the theoretical steady state",
         },
-        ratios={f"hit_rate_vs_formula_{rate}": hits[rate] / expected[rate] for rate in REQUESTS},
+        ratios={
+            f"hit_rate_vs_formula_{rate}": hit_rates[rate] / expected_hit_rates[rate]
+            for rate in REQUESTS
+        },
         packages=("numpy",),
     )
 
@@ -121,26 +137,26 @@ def _zipf_weights() -> Array:
     return fractions
 
 
-def _measure_hit_rate(weights: Array, rate: int, requests: int) -> tuple[float, int]:
+def _measure_hit_rate(weights: Array, rate: int, request_count: int) -> tuple[float, int]:
     """Returns the cache hit rate and the age of the oldest value served (µs)."""
-    random, path = np.random.default_rng([SEED, rate]), ReadPath()
-    _warm_caches(path, random, weights, rate)
-    path.store.reads = 0
-    entities = random.choice(ENTITIES, requests, p=weights).tolist()
-    timestamps = _START + (random.exponential(SECOND / rate, requests).cumsum()).astype(np.int64)
-    replicas, max_age = random.integers(0, 2, requests).tolist(), 0
+    rng, read_path = np.random.default_rng([SEED, rate]), ReadPath()
+    _warm_caches(read_path, rng, weights, rate)
+    read_path.store.reads = 0
+    entities = rng.choice(ENTITIES, request_count, p=weights).tolist()
+    timestamps = _START + (rng.exponential(SECOND / rate, request_count).cumsum()).astype(np.int64)
+    replicas, max_age = rng.integers(0, 2, request_count).tolist(), 0
     for now, replica, entity in zip(timestamps.tolist(), replicas, entities, strict=True):
-        path.clock.set(now)
-        max_age = max(max_age, path.read(replica, entity)[1])
-    return 1 - path.store.reads / requests, max_age
+        read_path.clock.set(now)
+        max_age = max(max_age, read_path.read(replica, entity)[1])
+    return 1 - read_path.store.reads / request_count, max_age
 
 
-def _warm_caches(path: ReadPath, random: np.random.Generator, weights: Array, rate: int) -> None:
+def _warm_caches(read_path: ReadPath, rng: np.random.Generator, weights: Array, rate: int) -> None:
     """Warms the caches to their steady state, with a random age for each entry."""
-    ttls = np.array([shared_life(SHARED_US, key) for key in path.keys])
-    is_cached = random.random(ENTITIES) < hit_probability(weights * rate, ttls / SECOND)
-    ages = (random.random(ENTITIES) * ttls / _TICK_US).astype(np.int64) * _TICK_US
+    ttls = np.array([shared_life(SHARED_US, key) for key in read_path.keys])
+    is_cached = rng.random(ENTITIES) < hit_probability(weights * rate, ttls / SECOND)
+    ages = (rng.random(ENTITIES) * ttls / _TICK_US).astype(np.int64) * _TICK_US
     for age in np.unique(ages)[::-1].tolist():
-        path.clock.set(_START - age)
+        read_path.clock.set(_START - age)
         rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_cached).tolist()]
-        path.replicas[age // _TICK_US % 2].read(rows, [path.clock.now()] * len(rows))
+        read_path.replicas[age // _TICK_US % 2].read(rows, [read_path.clock.now()] * len(rows))

@@ -59,20 +59,20 @@ _ROUNDS, _VIEWERS, _REFRESH_S = 3, 5, 5.0
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Compares page load times for ``size`` models against a baseline with one model."""
-    models = resolve_size(size, MODELS, 1, "models")
-    repeats = max(_MIN_REPEATS, _REPEATS * models // MODELS)
-    full_results, baseline_results = (_measure_pages(count, repeats) for count in (models, 1))
+    model_count = resolve_size(size, MODELS, 1, "models")
+    repeats = max(_MIN_REPEATS, _REPEATS * model_count // MODELS)
+    full_results, baseline_results = (_measure_pages(count, repeats) for count in (model_count, 1))
     cluster = platform.cluster()
-    prediction = None if cluster is None else _measure_viewer_overhead(platform, cluster)
+    viewer_overhead = None if cluster is None else _measure_viewer_overhead(platform, cluster)
     return report(
         "console",
         seed=0,
         baseline="the same pages with one model",
         values={
-            "models": models,
-            "features": max(1, models // _MODELS_PER_VIEW) * FEATURES_PER_VIEW,
+            "models": model_count,
+            "features": max(1, model_count // _MODELS_PER_VIEW) * FEATURES_PER_VIEW,
             **full_results,
-            "prediction": prediction,
+            "prediction": viewer_overhead,
         },
         ratios={
             **{
@@ -80,17 +80,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 for name, page in baseline_results["pages"].items()
             },
             "memory": full_results["memory_mb"] / baseline_results["memory_mb"],
-            "prediction": None if prediction is None else prediction["ratio"],
+            "prediction": None if viewer_overhead is None else viewer_overhead["ratio"],
         },
     )
 
 
-def fill(platform: Platform, models: int) -> None:
+def fill(platform: Platform, model_count: int) -> None:
     """Creates models, each with a version, a deployment and four features."""
     with platform.catalog_writer("bench console") as catalog:
-        catalog.write([Put(resource, 0) for resource in _resources(models)], "bench")
+        catalog.write([Put(resource, 0) for resource in _resources(model_count)], "bench")
     with platform.gallery_writer("bench console") as gallery:
-        for number in range(models):
+        for number in range(model_count):
             name = f"bench.model_{number}"
             metrics = (Metric("auc", 0.5 + number % 50 / 100, "test"),)
             gallery.create(
@@ -99,8 +99,8 @@ def fill(platform: Platform, models: int) -> None:
             gallery.move_alias(name, "champion", 1, None, actor="bench")
 
 
-def _resources(models: int) -> Iterator[Resource]:
-    views, card = max(1, models // _MODELS_PER_VIEW), Entity("card", key="card")
+def _resources(model_count: int) -> Iterator[Resource]:
+    view_count, card = max(1, model_count // _MODELS_PER_VIEW), Entity("card", key="card")
     schema = {"card": str, "amount": float, "at": "time"}
     source = Source("payments", table="lake.payments", event_time="at", schema=schema)
     features = {
@@ -108,28 +108,28 @@ def _resources(models: int) -> Iterator[Resource]:
     }
     yield make("Project", "bench", {})
     yield from (resource_from_definition(card), resource_from_definition(source))
-    for number in range(views):
+    for number in range(view_count):
         view = FeatureView(f"view_{number}", entity=card, source=source, features=features)
         service = FeatureService(f"service_{number}", [view])
         yield from (resource_from_definition(view), resource_from_definition(service))
-    for number in range(models):
+    for number in range(model_count):
         name, metadata = f"bench.model_{number}", {"owner": "bench", "project": "bench"}
-        yield make("ModelFamily", name, {"service": f"service_{number % views}"}, **metadata)
+        yield make("ModelFamily", name, {"service": f"service_{number % view_count}"}, **metadata)
         yield make("Deployment", name, {"family": name}, **metadata)
 
 
-def _measure_pages(models: int, repeats: int) -> Json:
+def _measure_pages(model_count: int, repeats: int) -> Json:
     with tempfile.TemporaryDirectory() as folder:
         platform = platform_at(Path(folder))
-        fill(platform, models)
+        fill(platform, model_count)
         key = platform.keys().create("bench", role="operator")
         with _run_api(platform) as (url, process), _client(url, key) as client:
             pages = {
                 name: _time_page(client, path, process, repeats) for name, path in _PAGES.items()
             }
             first_paint_ms = _time_first_paint(url, key, max(_MIN_REPEATS, repeats // 5))
-            memory = round(process.memory_info().rss / 2**20, 1)
-    return {"pages": pages, "first_paint_ms": first_paint_ms, "memory_mb": memory}
+            memory_mb = round(process.memory_info().rss / 2**20, 1)
+    return {"pages": pages, "first_paint_ms": first_paint_ms, "memory_mb": memory_mb}
 
 
 def _client(url: str, key: str) -> httpx.Client:
@@ -145,9 +145,9 @@ def _time_page(client: httpx.Client, path: str, server: psutil.Process, repeats:
     client.get(f"{_HOME}{path}").raise_for_status()
     times_ms, cpu_before = [], cpu_s([server])
     for _ in range(repeats):
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         client.get(f"{_HOME}{path}").raise_for_status()
-        times_ms.append(1_000 * (time.perf_counter() - started))
+        times_ms.append(1_000 * (time.perf_counter() - start_time))
     return {
         "median_ms": round(float(np.median(times_ms)), 1),
         "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
@@ -224,20 +224,20 @@ def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:
 @contextmanager
 def _simulate_viewers(url: str, key: str) -> Iterator[None]:
     """Simulates users on the home page, which refreshes every few seconds."""
-    stop = threading.Event()
+    stop_event = threading.Event()
 
-    def view() -> None:
+    def poll_home_page() -> None:
         with _client(url, key) as client:
-            while not stop.is_set():
+            while not stop_event.is_set():
                 client.get(_HOME).raise_for_status()
-                stop.wait(_REFRESH_S)
+                stop_event.wait(_REFRESH_S)
 
-    threads = [threading.Thread(target=view) for _ in range(_VIEWERS)]
+    threads = [threading.Thread(target=poll_home_page) for _ in range(_VIEWERS)]
     for thread in threads:
         thread.start()
     try:
         yield
     finally:
-        stop.set()
+        stop_event.set()
         for thread in threads:
             thread.join()

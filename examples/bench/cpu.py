@@ -23,21 +23,21 @@ class Cost:
 
     def us_per_request(self, group: str) -> float:
         """Returns a process group's CPU time per request, in microseconds."""
-        requests: int = self.measured["requests"]
-        return round(1e6 * self.cpu_s[group] / max(1, requests), 1)
+        request_count: int = self.measured["requests"]
+        return round(1e6 * self.cpu_s[group] / max(1, request_count), 1)
 
 
-def measure_cpu(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
+def measure_cpu(run_load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
     """Runs a load test and measures the CPU time used by each process group."""
     cpu_before = {name: cpu_s(group) for name, group in groups.items()}
-    results = load()
+    results = run_load()
     return Cost(results, {name: cpu_s(groups[name]) - cpu_before[name] for name in groups})
 
 
 def cpu_s(group: Group) -> float:
     """Returns the total CPU seconds that the processes have used."""
     times = [process.cpu_times() for process in group]
-    return sum(each.user + each.system for each in times)
+    return sum(cpu_time.user + cpu_time.system for cpu_time in times)
 
 
 def serving_processes(cluster: Cluster) -> dict[str, Group]:

@@ -47,14 +47,14 @@ def deployed_target(platform: Platform) -> Target:
 
 def next_requests(platform: Platform, count: int) -> list[Body]:
     """Returns requests for the next flights. Propagates prediction service errors."""
-    stage = DemoContext(platform, 1, lambda what, done, total: None)
-    period = next_period(stage)
-    (request,) = first_requests(stage, period, 1, period.start)
+    context = DemoContext(platform, 1, lambda label, done, total: None)
+    period = next_period(context)
+    (request,) = first_requests(context, period, 1, period.start)
     response = post_to_service(platform, f"{_PATH}?explain=1", request)
     # Feature lookups fail for timestamps before the online version's cut.
     positions = [view["position"] for row in response["provenance"] for view in row.values()]
-    cuts = [position["cut"] for position in positions if position]
-    return first_requests(stage, period, count, max([period.start, *cuts]))
+    cutoffs = [position["cut"] for position in positions if position]
+    return first_requests(context, period, count, max([period.start, *cutoffs]))
 
 
 def measure_rollouts(platform: Platform) -> Json:
@@ -74,26 +74,26 @@ def measure_rollouts(platform: Platform) -> Json:
         ]
     if not candidates:
         raise NotFound(f"model family {FAMILY} has only one version", "Run tondo demo.")
-    deploys, rollbacks = [], []
+    deploy_times, rollback_times = [], []
     with open_model(platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, next_requests(platform, 100), _PAUSE_S).start()
         try:
             for _ in range(_ROUNDS):
-                deploys.append(
+                deploy_times.append(
                     _time_switch(
                         traffic, candidates[-1], lambda: _promote(platform, candidates[-1])
                     )
                 )
-                rollbacks.append(
+                rollback_times.append(
                     _time_switch(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))
                 )
         finally:
             stats = traffic.stop()
             _promote(platform, champion)
     return {
-        "first_deploy_s": round(deploys[0], 2),
-        "deploy_s": round(max(deploys[1:]), 2),
-        "rollback_s": round(max(rollbacks), 2),
+        "first_deploy_s": round(deploy_times[0], 2),
+        "deploy_s": round(max(deploy_times[1:]), 2),
+        "rollback_s": round(max(rollback_times), 2),
         "requests_meanwhile": stats.requests,
         "failed_requests": stats.failures,
     }
@@ -103,12 +103,14 @@ def _promote(platform: Platform, version: int) -> None:
     move_alias(platform, f"{FAMILY}:{version}", CHAMPION, _ACTOR, _ACTOR, force=True)
 
 
-def _time_switch(traffic: BackgroundTraffic, version: int, change: Callable[[], object]) -> float:
+def _time_switch(
+    traffic: BackgroundTraffic, version: int, apply_change: Callable[[], object]
+) -> float:
     """Applies a change and returns the seconds until ``version`` serves all requests."""
-    started = time.perf_counter()
-    change()
+    start_time = time.perf_counter()
+    apply_change()
     traffic.wait_for(version, _TIMEOUT_S)
-    seconds = time.perf_counter() - started
+    seconds = time.perf_counter() - start_time
     if seconds >= _TIMEOUT_S:
         message = f"version {version} is not responding"
         raise Unavailable(message, f"Run tondo why Deployment/{FAMILY}")

@@ -46,25 +46,27 @@ METRICS: Mapping[str, Sampler] = {
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs ``size`` simulated experiments (default: 10,000)."""
-    runs = resolve_size(size, RUNS, 100, "experiments")
-    random = np.random.default_rng(SEED)
-    alarms = {name: false_alarm_rates(random, draw, runs) for name, draw in METRICS.items()}
-    max_rates = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
+    run_count = resolve_size(size, RUNS, 100, "experiments")
+    rng = np.random.default_rng(SEED)
+    alarm_rates = {name: false_alarm_rates(rng, draw, run_count) for name, draw in METRICS.items()}
+    max_rates = {
+        test: max(rates[test] for rates in alarm_rates.values()) for test in alarm_rates["normal"]
+    }
     return report(
         "experiments",
         seed=SEED,
         baseline="repeated t-tests; a fixed drift threshold of PSI > 0.1",
         values={
-            "runs": runs,
+            "runs": run_count,
             "units_per_arm": UNITS,
             "alpha": ALPHA,
-            "false_alarms": alarms,
+            "false_alarms": alarm_rates,
             "sound_assignments_called_broken": false_mismatch_rates(
-                np.random.default_rng(SEED), runs
+                np.random.default_rng(SEED), run_count
             ),
-            "units_until_found": _units_to_detect(random, min(runs, 500)),
+            "units_until_found": _units_to_detect(rng, min(run_count, 500)),
             "drift": [
-                measure_drift_detection(random, runs, *case)
+                measure_drift_detection(rng, run_count, *case)
                 for case in itertools.product(SHIFTS, ROWS)
             ],
         },
@@ -73,46 +75,50 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def false_alarm_rates(random: np.random.Generator, draw: Sampler, runs: int) -> dict[str, float]:
+def false_alarm_rates(rng: np.random.Generator, draw: Sampler, run_count: int) -> dict[str, float]:
     """Returns each test's false positive rate on experiments with no effect."""
-    alarms = np.zeros(3)
-    for start in range(0, runs, _BATCH_SIZE):
-        scores, units = _z_scores(random, draw, min(_BATCH_SIZE, runs - start))
-        exceeds = np.abs(scores) > _critical_value()
+    alarm_counts = np.zeros(3)
+    for start in range(0, run_count, _BATCH_SIZE):
+        scores, units = _z_scores(rng, draw, min(_BATCH_SIZE, run_count - start))
+        exceeds_threshold = np.abs(scores) > _critical_value()
         is_significant = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
-        alarms += [
-            each.any(axis=1).sum()
-            for each in (is_significant, exceeds, exceeds[:, _daily_indexes(exceeds)])
+        alarm_counts += [
+            alarm_mask.any(axis=1).sum()
+            for alarm_mask in (
+                is_significant,
+                exceeds_threshold,
+                exceeds_threshold[:, _daily_indexes(exceeds_threshold)],
+            )
         ]
     names = ("always_valid", "t_test_at_every_unit", f"t_test_on_{DAYS}_days")
-    return dict(zip(names, (alarms / runs).round(4).tolist(), strict=True))
+    return dict(zip(names, (alarm_counts / run_count).round(4).tolist(), strict=True))
 
 
-def false_mismatch_rates(random: np.random.Generator, runs: int) -> dict[str, float]:
+def false_mismatch_rates(rng: np.random.Generator, run_count: int) -> dict[str, float]:
     """Returns the fraction of evenly split experiments flagged for sample ratio mismatch."""
-    limit, flagged = chi_square_quantile(SAMPLE_RATIO_ALPHA, 1), np.zeros(2)
+    limit, flagged_counts = chi_square_quantile(SAMPLE_RATIO_ALPHA, 1), np.zeros(2)
     units = np.arange(1.0, 2 * UNITS + 1)
-    for start in range(0, runs, _BATCH_SIZE):
-        arm_size = random.integers(0, 2, (min(_BATCH_SIZE, runs - start), len(units))).cumsum(
+    for start in range(0, run_count, _BATCH_SIZE):
+        arm_size = rng.integers(0, 2, (min(_BATCH_SIZE, run_count - start), len(units))).cumsum(
             axis=1
         )
         exceeds_limit = ((2 * arm_size - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
-        flagged += [
-            each.any(axis=1).sum()
-            for each in (exceeds_limit, exceeds_limit[:, _daily_indexes(exceeds_limit)])
+        flagged_counts += [
+            alarm_mask.any(axis=1).sum()
+            for alarm_mask in (exceeds_limit, exceeds_limit[:, _daily_indexes(exceeds_limit)])
         ]
     names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
-    return dict(zip(names, (flagged / runs).round(4).tolist(), strict=True))
+    return dict(zip(names, (flagged_counts / run_count).round(4).tolist(), strict=True))
 
 
 def measure_drift_detection(
-    random: np.random.Generator, runs: int, shift: float, rows: int
+    rng: np.random.Generator, run_count: int, shift: float, rows: int
 ) -> dict[str, Any]:
     """Measures how often a shift of ``shift`` standard deviations is reported as drift."""
     edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
     cdf = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
-    reference_counts = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
-    window_counts = random.multinomial(rows, np.diff(cdf), runs)
+    reference_counts = rng.multinomial(rows, [1 / _BINS] * _BINS, run_count)
+    window_counts = rng.multinomial(rows, np.diff(cdf), run_count)
     tondo_hits = psi_hits = 0
     for counts in zip(reference_counts.tolist(), window_counts.tolist(), strict=True):
         reference, window = (Histogram(edges, tuple(count)) for count in counts)
@@ -121,17 +127,17 @@ def measure_drift_detection(
     return {
         "shift": shift,
         "rows": rows,
-        "drifted": tondo_hits / runs,
-        "psi_above_0.1": psi_hits / runs,
+        "drifted": tondo_hits / run_count,
+        "psi_above_0.1": psi_hits / run_count,
     }
 
 
-def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]:
+def _units_to_detect(rng: np.random.Generator, run_count: int) -> dict[str, float]:
     """Returns the median sample size per arm to detect an effect of 0.1 standard deviations.
 
     The t-test runs once, at a sample size chosen to detect this effect with 80% power.
     """
-    scores, units = _z_scores(random, METRICS["normal"], runs, EFFECT)
+    scores, units = _z_scores(rng, METRICS["normal"], run_count, EFFECT)
     is_significant = p_values(scores, units, optimal_mixture(UNITS, ALPHA)) <= ALPHA
     sizes = np.where(is_significant.any(axis=1), is_significant.argmax(axis=1) + MIN_UNITS, np.inf)
     planned_size = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
@@ -139,7 +145,7 @@ def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]
 
 
 def _z_scores(
-    random: np.random.Generator, draw: Sampler, runs: int, effect: float = 0.0
+    rng: np.random.Generator, draw: Sampler, run_count: int, effect: float = 0.0
 ) -> tuple[Floats, Floats]:
     """Returns the z-score between two arms after each pair of units, once testing starts.
 
@@ -148,11 +154,13 @@ def _z_scores(
     count = np.arange(1.0, UNITS + 1)
     means, variances = [], []
     for shift in (0.0, effect):
-        values = draw(random, (runs, UNITS)) + shift
+        values = draw(rng, (run_count, UNITS)) + shift
         mean = values.cumsum(axis=1) / count
-        squares = (values**2).cumsum(axis=1) / count
+        mean_squares = (values**2).cumsum(axis=1) / count
         means.append(mean[:, MIN_UNITS - 1 :])
-        variances.append((squares - mean**2)[:, MIN_UNITS - 1 :] / (count[MIN_UNITS - 1 :] - 1))
+        variances.append(
+            (mean_squares - mean**2)[:, MIN_UNITS - 1 :] / (count[MIN_UNITS - 1 :] - 1)
+        )
     error = np.sqrt(np.maximum(sum(variances), 1e-300))
     return (means[1] - means[0]) / error, 2 * count[MIN_UNITS - 1 :]
 

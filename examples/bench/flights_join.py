@@ -85,12 +85,12 @@ def join_flights() -> tuple[Json, float]:
         files = write_sources(Path(folder))
         tables = {name: pq.read_table(files[name]) for name in SOURCES}
     spine = tables["flights"].select(["carrier", "origin", "dest", "tailnum", "departed_at"])
-    joined, tondo_usage = measure(lambda: join_in_memory(plan, tables, spine, "departed_at"))
-    expected, seconds = _join_in_sql(tables, spine)
+    joined_table, tondo_usage = measure(lambda: join_in_memory(plan, tables, spine, "departed_at"))
+    expected_columns, seconds = _join_in_sql(tables, spine)
     values = {
         "flights_rows": spine.num_rows,
         "flights_features": len(plan.outputs),
-        "flights_values_compared": _compare(plan, joined, expected),
+        "flights_values_compared": _compare(plan, joined_table, expected_columns),
         "flights_mismatches": 0,
         "flights_rows_per_s": round(spine.num_rows / tondo_usage.seconds),
         "flights_duckdb_rows_per_s": round(spine.num_rows / seconds),
@@ -110,8 +110,8 @@ def _join_in_sql(
             _load(connection, name, table)
         _load(connection, "spine", spine.append_column("n", pa.array(range(spine.num_rows))))
         for view, sql in _statements():
-            result, cost = measure(connection.sql(sql).to_arrow_table)
-            seconds += cost.seconds
+            result, usage = measure(connection.sql(sql).to_arrow_table)
+            seconds += usage.seconds
             result = result.sort_by("n").drop_columns(["n"])
             for name, column in zip(result.column_names, result.columns, strict=True):
                 columns[f"{view}__{name}"] = column.combine_chunks()
@@ -133,18 +133,18 @@ def _load(connection: Any, name: str, table: pa.Table) -> None:
 
 def _statements() -> list[tuple[str, str]]:
     """Returns (view name, SQL) pairs. Each query also selects the spine row number, ``n``."""
-    landings = _latest_sql("landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING)
-    weather = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
+    landings_sql = _latest_sql("landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING)
+    weather_sql = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
     return [
         *((view.name, _windows_sql(view)) for view in _WINDOWED_VIEWS),
-        ("tail_history", landings),
-        ("airport_weather", weather),
+        ("tail_history", landings_sql),
+        ("airport_weather", weather_sql),
     ]
 
 
 def _windows_sql(view: _WindowedView) -> str:
     keys, (time, delay) = ", ".join(view.keys), _TIME_AND_DELAY[view.events]
-    running = f"""
+    running_totals_sql = f"""
         select {keys}, t, sum(c) over w as c, sum(cx) over w as cx, sum(x) over w as x,
                sum(late) over w as late
         from (select {keys}, {time} as t, count(*) as c, count({delay}) as cx,
@@ -161,7 +161,7 @@ def _windows_sql(view: _WindowedView) -> str:
     if view.name == "carrier_delay":
         columns.append("delay_mean_3h - delay_mean_24h as trend")
     query = f"select {', '.join(columns)} from spine s {' '.join(joins)}"
-    return f"with running as materialized ({running}) {query}"
+    return f"with running as materialized ({running_totals_sql}) {query}"
 
 
 def _asof(name: str, keys: tuple[str, ...], time_condition: str) -> str:
@@ -169,15 +169,17 @@ def _asof(name: str, keys: tuple[str, ...], time_condition: str) -> str:
     return f"asof left join running {name} on {key_condition} and {time_condition}"
 
 
-def _window_columns(names: tuple[str, str, str], low: str, keys: tuple[str, ...]) -> list[str]:
-    def between(column: str) -> str:
-        return f"(coalesce(u.{column}, 0) - coalesce({low}.{column}, 0))"
+def _window_columns(
+    names: tuple[str, str, str], start_alias: str, keys: tuple[str, ...]
+) -> list[str]:
+    def window_total(column: str) -> str:
+        return f"(coalesce(u.{column}, 0) - coalesce({start_alias}.{column}, 0))"
 
     has_keys = " and ".join(f"s.{key} is not null" for key in keys)
     expressions = (
-        f"case when {has_keys} then {between('c')} end",
-        f"{between('x')} / nullif({between('cx')}, 0)",
-        f"{between('late')} / nullif({between('cx')}, 0)",
+        f"case when {has_keys} then {window_total('c')} end",
+        f"{window_total('x')} / nullif({window_total('cx')}, 0)",
+        f"{window_total('late')} / nullif({window_total('cx')}, 0)",
     )
     return [f"{sql} as {name}" for name, sql in zip(names, expressions, strict=True) if name]
 
@@ -186,33 +188,36 @@ def _latest_sql(
     events: str, key: str, time: str, lag: int, ttl_h: int, columns: tuple[str, ...]
 ) -> str:
     """Returns SQL for each column's latest non-null value within the last ``ttl_h`` hours."""
-    q, selects, joins = "s.departed_at", ["s.n"], []
+    query_time, selects, joins = "s.departed_at", ["s.n"], []
     for name in columns:
-        value = f"case when {q} - {name}_.t <= {ttl_h * _HOUR} then {name}_.x end"
+        value = f"case when {query_time} - {name}_.t <= {ttl_h * _HOUR} then {name}_.x end"
         if name == "landed_at":
-            selects.append(f"({q} - {value}) / 1e6 / 60.0 as minutes_since_landing")
+            selects.append(f"({query_time} - {value}) / 1e6 / 60.0 as minutes_since_landing")
         else:
             selects.append(f"{value} as {'last_delay' if name == 'arr_delay' else name}")
-        side = f"(select {key}, {time} as t, max({name}) as x from {events} where {name} is not null group by all)"  # noqa: E501
+        subquery = f"(select {key}, {time} as t, max({name}) as x from {events} where {name} is not null group by all)"  # noqa: E501
         joins.append(
-            f"asof left join {side} {name}_ on s.{key} = {name}_.{key} and {q} > {name}_.t + {lag}"
+            f"asof left join {subquery} {name}_ on s.{key} = {name}_.{key} "
+            f"and {query_time} > {name}_.t + {lag}"
         )
     return f"select {', '.join(selects)} from spine s {' '.join(joins)}"
 
 
-def _compare(plan: ServicePlan, joined: pa.Table, expected: Mapping[str, pa.Array]) -> int:
+def _compare(
+    plan: ServicePlan, joined_table: pa.Table, expected_columns: Mapping[str, pa.Array]
+) -> int:
     """Asserts that all values match exactly and returns the number of values compared."""
     for output in plan.outputs:
-        actual = _floats(joined.column(output.column).combine_chunks())
-        reference = _floats(expected[output.column])
-        differs = ~((actual == reference) | (np.isnan(actual) & np.isnan(reference)))
-        if differs.any():
-            row = int(np.argmax(differs))
+        actual = _floats(joined_table.column(output.column).combine_chunks())
+        reference = _floats(expected_columns[output.column])
+        mismatches = ~((actual == reference) | (np.isnan(actual) & np.isnan(reference)))
+        if mismatches.any():
+            row = int(np.argmax(mismatches))
             raise AssertionError(
-                f"{output.column}: {int(differs.sum())} values differ, starting at row {row}: "
+                f"{output.column}: {int(mismatches.sum())} values differ, starting at row {row}: "
                 f"got {actual[row]}, expected {reference[row]}"
             )
-    return len(plan.outputs) * len(joined)
+    return len(plan.outputs) * len(joined_table)
 
 
 def _floats(column: pa.Array) -> np.ndarray[Any, np.dtype[np.float64]]:

@@ -60,89 +60,97 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The MLflow ratios are null unless ``bench.mlflow_python`` is set. If the example model is being
     served, its deployments and rollbacks are also timed.
     """
-    versions = resolve_size(size, VERSIONS, 1_000, "versions")
+    version_count = resolve_size(size, VERSIONS, 1_000, "versions")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
-        creation_stats = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
+        creation_stats = create_versions(
+            SqliteFile(catalog), SqliteFile(gallery_file), version_count
+        )
         baseline_rate = _baseline_insert_rate(Path(folder) / "bare.db")
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
-            times_ms, cost = measure(lambda: _measure_searches(gallery, versions))
+            times_ms, usage = measure(lambda: _measure_searches(gallery, version_count))
         file_size = gallery_file.stat().st_size
-        resync_s = _time_resync(Path(folder) / "loop", versions // PER_FAMILY)
+        resync_s = _time_resync(Path(folder) / "loop", version_count // PER_FAMILY)
     mlflow_python = platform.settings.bench.mlflow_python
     command = [mlflow_python, str(_MLFLOW), str(_MLFLOW_VERSIONS), str(CREATORS)]
-    mlflow = run_engine("MLflow", command) if mlflow_python else {}
+    mlflow_stats = run_engine("MLflow", command) if mlflow_python else {}
     try:
         rollouts: Json | str = measure_rollouts(platform)
     except (NotFound, Unavailable) as error:
         rollouts = f"not measured: {error.what}"
 
-    def vs_mlflow(tondo_value: float, name: str) -> float | None:
-        return tondo_value / mlflow[name] if mlflow else None
+    def ratio_to_mlflow(tondo_value: float, name: str) -> float | None:
+        return tondo_value / mlflow_stats[name] if mlflow_stats else None
 
     return report(
         "gallery",
         seed=SEED,
         baseline="a bare SQLite table with one commit per version; MLflow with 1,000 versions",
         values={
-            "versions": versions,
+            "versions": version_count,
             "creators": CREATORS,
             **creation_stats,
             "bare_creations_per_s": round(baseline_rate),
             **{name: round(ms, 2) for name, ms in times_ms.items()},
-            "search_memory_bytes": cost.added_memory_bytes,
-            "bytes_per_version": file_size // versions,
-            "mlflow": mlflow or _NO_MLFLOW,
-            "resync_deployments": versions // PER_FAMILY,
+            "search_memory_bytes": usage.added_memory_bytes,
+            "bytes_per_version": file_size // version_count,
+            "mlflow": mlflow_stats or _NO_MLFLOW,
+            "resync_deployments": version_count // PER_FAMILY,
             "resync_s": round(resync_s, 2),
             "switching": rollouts,
         },
         ratios={
             "creations_vs_bare_table": creation_stats["creations_per_s"] / baseline_rate,
-            "creations_vs_mlflow": vs_mlflow(creation_stats["creations_per_s"], "creations_per_s"),
-            "label_search_vs_mlflow": vs_mlflow(times_ms["label_p99_ms"], "label_p99_ms"),
+            "creations_vs_mlflow": ratio_to_mlflow(
+                creation_stats["creations_per_s"], "creations_per_s"
+            ),
+            "label_search_vs_mlflow": ratio_to_mlflow(times_ms["label_p99_ms"], "label_p99_ms"),
         },
         packages=("numpy",),
     )
 
 
-def create_versions(catalog_db: Database, registry_db: Database, versions: int) -> Json:
+def create_versions(catalog_db: Database, registry_db: Database, version_count: int) -> Json:
     """Creates model versions concurrently through the control plane and returns statistics."""
-    clock, families = SystemClock(), versions // PER_FAMILY
+    clock, family_count = SystemClock(), version_count // PER_FAMILY
     with Catalog(catalog_db, clock) as catalog, SqlGallery(registry_db, clock) as gallery:
         service = ControlService(catalog, gallery, dict)
 
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         with ThreadPoolExecutor(CREATORS) as pool:
-            results = list(pool.map(lambda n: _create(service, n, families), range(versions)))
-        seconds = time.perf_counter() - started
+            results = list(
+                pool.map(lambda n: _create(service, n, family_count), range(version_count))
+            )
+        seconds = time.perf_counter() - start_time
     names = {name for name in results if name is not None}
-    counts, last = Counter(family for family, _ in names), dict(sorted(names))
+    counts, latest_versions = Counter(family for family, _ in names), dict(sorted(names))
     return {
         "errors": results.count(None),
-        "missing_numbers": sum(last[family] - count for family, count in counts.items()),
+        "missing_numbers": sum(latest_versions[family] - count for family, count in counts.items()),
         "creations_per_s": round(len(names) / seconds),
     }
 
 
-def _create(service: ControlService, number: int, families: int) -> tuple[str, int] | None:
+def _create(service: ControlService, number: int, family_count: int) -> tuple[str, int] | None:
     """Creates and sometimes labels a version; returns (family, number), or None on failure."""
     try:
-        created = service.ask("create_version", {"draft": to_data(_draft(number, families))})
-        name = {"family": created["family"], "version": created["version"]}
+        created_version = service.ask(
+            "create_version", {"draft": to_data(_draft(number, family_count))}
+        )
+        name = {"family": created_version["family"], "version": created_version["version"]}
         if number % _LABEL_EVERY == 0:
             labels = {"team": f"team{number // _LABEL_EVERY % _TEAMS}"}
             service.ask("label_version", {**name, "labels": labels})
     except TondoError:
         return None
-    return created["family"], created["version"]
+    return created_version["family"], created_version["version"]
 
 
-def _draft(number: int, families: int) -> ModelVersion:
+def _draft(number: int, family_count: int) -> ModelVersion:
     """Builds a version with typical metrics, parameters and lineage."""
-    rng, family = random.Random(number), number % families
+    rng, family = random.Random(number), number % family_count
     metrics = (Metric(name, rng.random()) for name in ("auc", "logloss", "accuracy", "recall"))
-    parent = number // families
+    parent = number // family_count
     lineage = Lineage(
         run_id=f"run-{number}",
         code_digest=f"{rng.getrandbits(128):032x}",
@@ -179,54 +187,59 @@ def _baseline_insert_rate(path: Path) -> float:
         db.execute(
             "CREATE TABLE versions (family, version, content, PRIMARY KEY (family, version))"
         )
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         for number in range(_BASELINE_INSERTS):
             db.execute("INSERT INTO versions VALUES ('bare', ?, ?)", (number, content))
-        return _BASELINE_INSERTS / (time.perf_counter() - started)
+        return _BASELINE_INSERTS / (time.perf_counter() - start_time)
 
 
-def _measure_searches(gallery: SqliteGallery, versions: int) -> dict[str, float]:
+def _measure_searches(gallery: SqliteGallery, version_count: int) -> dict[str, float]:
     """Returns the p99 latency (ms) of one result page for each kind of search.
 
     Also reports CPU time, which is less sensitive to other load on the machine.
     """
-    families, rng = versions // PER_FAMILY, random.Random(SEED)
+    family_count, rng = version_count // PER_FAMILY, random.Random(SEED)
 
     def search_by(name: str, value: str) -> Search:
         return Search((Condition(name, "=", value),), limit=PAGE)
 
-    def family() -> str:
-        return family_name(rng.randrange(families))
+    def random_family() -> str:
+        return family_name(rng.randrange(family_count))
 
-    def min_auc() -> Condition:
+    def min_auc_condition() -> Condition:
         return Condition("auc", ">", rng.uniform(0, 0.95))
 
-    kinds: dict[str, Callable[[], Search]] = {
-        "page": lambda: Search(limit=PAGE, after=(family(), rng.randint(2, PER_FAMILY))),
-        "family": lambda: search_by("family", family()),
+    search_factories: dict[str, Callable[[], Search]] = {
+        "page": lambda: Search(limit=PAGE, after=(random_family(), rng.randint(2, PER_FAMILY))),
+        "family": lambda: search_by("family", random_family()),
         "label": lambda: search_by("team", f"team{rng.randrange(_TEAMS)}"),
-        "metric": lambda: Search((min_auc(),), "auc", limit=PAGE),
-        "newest_by_metric": lambda: Search((min_auc(),), limit=PAGE),
+        "metric": lambda: Search((min_auc_condition(),), "auc", limit=PAGE),
+        "newest_by_metric": lambda: Search((min_auc_condition(),), limit=PAGE),
         "table": lambda: search_by("table", f"lake.table{rng.randrange(_TABLES)}"),
-        "fingerprint": lambda: search_by("fingerprint", f"{rng.randrange(families):012x}"),
-        "run": lambda: search_by("run", f"run-{rng.randrange(versions)}"),
-        "parent": lambda: search_by("parent", f"{family()}:{rng.randint(1, PER_FAMILY - 1)}"),
+        "fingerprint": lambda: search_by("fingerprint", f"{rng.randrange(family_count):012x}"),
+        "run": lambda: search_by("run", f"run-{rng.randrange(version_count)}"),
+        "parent": lambda: search_by(
+            "parent", f"{random_family()}:{rng.randint(1, PER_FAMILY - 1)}"
+        ),
     }
     times_ms: dict[str, float] = {}
-    for name, search in kinds.items():
-        wall, cpu = np.percentile(
-            [_time_search(gallery, search()) for _ in range(_SEARCHES)], 99, axis=0
+    for name, build_search in search_factories.items():
+        wall_s, cpu_s = np.percentile(
+            [_time_search(gallery, build_search()) for _ in range(_SEARCHES)], 99, axis=0
         )
-        times_ms |= {f"{name}_p99_ms": float(wall) * 1e3, f"{name}_cpu_p99_ms": float(cpu) * 1e3}
+        times_ms |= {
+            f"{name}_p99_ms": float(wall_s) * 1e3,
+            f"{name}_cpu_p99_ms": float(cpu_s) * 1e3,
+        }
     return times_ms
 
 
 def _time_search(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
     """Returns a search's wall-clock time and CPU time, in seconds."""
-    started, cpu_started = time.perf_counter(), time.thread_time()
+    start_time, cpu_start_time = time.perf_counter(), time.thread_time()
     if not gallery.search(search):
         raise AssertionError(f"no results for {search}")
-    return time.perf_counter() - started, time.thread_time() - cpu_started
+    return time.perf_counter() - start_time, time.thread_time() - cpu_start_time
 
 
 class _TimedClusterRuntime(MemoryClusterRuntime):
@@ -240,7 +253,7 @@ class _TimedClusterRuntime(MemoryClusterRuntime):
         self.loaded_at = time.perf_counter()
 
 
-def _time_resync(folder: Path, deployments: int) -> float:
+def _time_resync(folder: Path, deployment_count: int) -> float:
     """Returns the seconds needed to restore all models after every replica restarts.
 
     The in-memory replicas load instantly, so this measures only the control loop.
@@ -248,7 +261,7 @@ def _time_resync(folder: Path, deployments: int) -> float:
     clock, runtime = SystemClock(), _TimedClusterRuntime()
     artifacts, package = LocalArtifacts(folder / "artifacts"), folder / "package"
     package.mkdir(parents=True)
-    names = [f"bench.m{number}" for number in range(deployments)]
+    names = [f"bench.m{number}" for number in range(deployment_count)]
     with (
         Catalog(folder / "catalog.db", clock) as catalog,
         SqliteGallery(folder / "gallery.db", clock) as gallery,
@@ -257,7 +270,7 @@ def _time_resync(folder: Path, deployments: int) -> float:
             (package / "model").write_text(name)
             gallery.create(ModelVersion(name, artifacts.put(package), "service"))
         catalog.write([Put(make("Deployment", n, {"family": n, "version": 1}), 0) for n in names])
-        plane = ControlPlane(
+        control_plane = ControlPlane(
             catalog,
             gallery,
             artifacts,
@@ -266,10 +279,12 @@ def _time_resync(folder: Path, deployments: int) -> float:
             clock=clock,
             state_file=folder / "serving.json",
         )
-        plane.step()
+        control_plane.step()
         runtime.forget()
-        started = time.perf_counter()
-        plane.step()
+        start_time = time.perf_counter()
+        control_plane.step()
     replicas = runtime.replicas() or ()
-    assert all(len(replica) == deployments for replica in replicas), "a replica is missing models"
-    return runtime.loaded_at - started
+    assert all(len(replica) == deployment_count for replica in replicas), (
+        "a replica is missing models"
+    )
+    return runtime.loaded_at - start_time

@@ -66,17 +66,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     The LiteLLM ratios are null unless ``bench.litellm_python`` is set.
     """
-    streams = resolve_size(size, STREAMS, 2 * CONCURRENCY, "streams")
-    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
-        folder = Path(scratch)
+    stream_count = resolve_size(size, STREAMS, 2 * CONCURRENCY, "streams")
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
+        folder = Path(temp_dir)
         client = build_client(folder)
         with _run_arms(folder, platform.settings.bench.litellm_python) as arms:
-            requests = _measure_arms(client, arms)
+            request_stats = _measure_arms(client, arms)
             values = {
-                "requests": requests,
-                **_added_latency(requests),
+                "requests": request_stats,
+                **_added_latency(request_stats),
                 **_measure_streaming(client, arms),
-                **_measure_memory(client, arms["ours"], streams),
+                **_measure_memory(client, arms["ours"], stream_count),
                 "litellm": "measured" if "litellm" in arms else _NO_LITELLM,
             }
     return report(
@@ -84,7 +84,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         seed=0,
         baseline="a Ray Serve echo app; the LiteLLM proxy",
         values=values,
-        ratios=_ratios(requests),
+        ratios=_ratios(request_stats),
         packages=("ray",),
     )
 
@@ -94,12 +94,12 @@ def _run_arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
     """Starts all servers under test and yields them by name."""
     with ExitStack() as stack:
         upstream = stack.enter_context(model_server())
-        serve = stack.enter_context(echo_and_gateway(folder, upstream))
+        serve_url = stack.enter_context(echo_and_gateway(folder, upstream))
         processes = process_tree(psutil.Process())
         arms = {
             "direct": Arm(f"{upstream}{MODELS['m']}{_CHAT}"),
-            "echo": Arm(f"{serve}/echo", replica_processes(processes, "echo")),
-            "ours": Arm(f"{serve}/llm/v1{_CHAT}", replica_processes(processes, APP)),
+            "echo": Arm(f"{serve_url}/echo", replica_processes(processes, "echo")),
+            "ours": Arm(f"{serve_url}/llm/v1{_CHAT}", replica_processes(processes, APP)),
         }
         if litellm_python:
             arms["litellm"] = stack.enter_context(_run_litellm(litellm_python, upstream, folder))
@@ -129,8 +129,8 @@ def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
     config.write_text(json.dumps(settings))
     command = [python, "-E", "-m", "litellm.proxy.proxy_cli", "--config", str(config)]
     command += ["--host", HOST, "--port", str(port)]
-    url, variables = f"http://{HOST}:{port}", {"LITELLM_LOCAL_MODEL_COST_MAP": "True"}
-    with run_server(command, f"{url}/", LITELLM_LOG="ERROR", **variables) as process:
+    url, env = f"http://{HOST}:{port}", {"LITELLM_LOCAL_MODEL_COST_MAP": "True"}
+    with run_server(command, f"{url}/", LITELLM_LOG="ERROR", **env) as process:
         yield Arm(f"{url}/v1{_CHAT}", process_tree(process))
 
 
@@ -144,7 +144,7 @@ def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
     ]
     return {
         name: {
-            key: round(statistics.median(each[name][key] for each in rounds), 1)
+            key: round(statistics.median(round_stats[name][key] for round_stats in rounds), 1)
             for key in rounds[0][name]
         }
         for name in arms
@@ -155,80 +155,90 @@ def _measure_arm(client: Path, arm: Arm) -> dict[str, float]:
     """Load-tests one server with a single connection, then with concurrent connections."""
     target, seconds = arm.target(), _SECONDS / _ROUNDS
     closed_loop(client, target, MAX_CONNECTIONS, 0.2)
-    serial, cpu_before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
-    parallel = closed_loop(client, target, MAX_CONNECTIONS, seconds)
+    serial_stats, cpu_before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
+    parallel_stats = closed_loop(client, target, MAX_CONNECTIONS, seconds)
     return {
-        "p50_us": serial["p50_us"],
-        "p99_us": serial["p99_us"],
-        "requests_per_s": parallel["requests_per_s"],
-        "cpu_us": (cpu_s(arm.processes) - cpu_before) / max(1, parallel["requests"]) * 1e6,
-        "errors": serial["errors"] + parallel["errors"],
+        "p50_us": serial_stats["p50_us"],
+        "p99_us": serial_stats["p99_us"],
+        "requests_per_s": parallel_stats["requests_per_s"],
+        "cpu_us": (cpu_s(arm.processes) - cpu_before) / max(1, parallel_stats["requests"]) * 1e6,
+        "errors": serial_stats["errors"] + parallel_stats["errors"],
     }
 
 
-def _added_latency(requests: Mapping[str, Json]) -> Json:
+def _added_latency(request_stats: Mapping[str, Json]) -> Json:
     """Returns the median latency that the gateway adds on a single connection."""
-    gateway_p50_us = requests["ours"]["p50_us"]
+    gateway_p50_us = request_stats["ours"]["p50_us"]
     return {
-        "added_median_ms": round((gateway_p50_us - requests["echo"]["p50_us"]) / 1_000, 3),
+        "added_median_ms": round((gateway_p50_us - request_stats["echo"]["p50_us"]) / 1_000, 3),
         "added_median_over_direct_ms": round(
-            (gateway_p50_us - requests["direct"]["p50_us"]) / 1_000, 3
+            (gateway_p50_us - request_stats["direct"]["p50_us"]) / 1_000, 3
         ),
     }
 
 
 def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
     """Measures completion and added latency of concurrent streams (64 words, 20 ms apart)."""
-    streams = {
+    stream_stats = {
         name: read_streams(client, arm, "m", 2 * CONCURRENCY)
         for name, arm in arms.items()
         if name != "echo"
     }
-    gateway, direct = streams["ours"], streams["direct"]
-    by_length = {
+    gateway_stats, direct_stats = stream_stats["ours"], stream_stats["direct"]
+    stats_by_length = {
         "8 words": read_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
         "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
     }
     return {
-        "streams": CONCURRENCY if gateway["whole"] == gateway["requests"] else 0,
-        "inter_token_p99_ms": round((gateway["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
+        "streams": CONCURRENCY if gateway_stats["whole"] == gateway_stats["requests"] else 0,
+        "inter_token_p99_ms": round(
+            (gateway_stats["gap_p99_us"] - direct_stats["gap_p99_us"]) / 1_000, 2
+        ),
         "first_token_ms": {
-            length: round(stats["first_p50_us"] / 1_000, 2) for length, stats in by_length.items()
+            length: round(stats["first_p50_us"] / 1_000, 2)
+            for length, stats in stats_by_length.items()
         },
-        "streaming": streams,
+        "streaming": stream_stats,
     }
 
 
 def read_streams(
-    client: Path, arm: Arm, model: str, streams: int, at_once: int = CONCURRENCY, words: int = 64
+    client: Path,
+    arm: Arm,
+    model: str,
+    stream_count: int,
+    at_once: int = CONCURRENCY,
+    words: int = 64,
 ) -> Json:
     """Runs a streaming load test. ``whole`` in the result counts the complete streams.
 
     Streams start at random times, so that their words do not arrive all at once.
     """
-    load = OpenLoop(at_once / _SPREAD_S, streams, at_once, words)
+    load = OpenLoop(at_once / _SPREAD_S, stream_count, at_once, words)
     return open_loop(client, arm.target(model, stream=True), load)
 
 
-def _measure_memory(client: Path, gateway: Arm, streams: int) -> Json:
+def _measure_memory(client: Path, gateway: Arm, stream_count: int) -> Json:
     """Measures the gateway's memory growth between 20% and 100% of the streams."""
-    warmup, sizes = streams // 5, []
-    for count in (warmup, streams - warmup):
+    warmup_count, rss_samples = stream_count // 5, []
+    for count in (warmup_count, stream_count - warmup_count):
         stats = read_streams(client, gateway, "burst", count)
         if stats["whole"] < count:
             return {"memory_mb": f"{count - stats['whole']} of {count} streams were incomplete"}
-        sizes.append(sum(process.memory_info().rss for process in gateway.processes))
+        rss_samples.append(sum(process.memory_info().rss for process in gateway.processes))
     return {
-        "memory_mb": [round(size / 1e6, 1) for size in sizes],
-        "memory_bytes_per_stream": round((sizes[1] - sizes[0]) / (streams - warmup)),
+        "memory_mb": [round(size / 1e6, 1) for size in rss_samples],
+        "memory_bytes_per_stream": round(
+            (rss_samples[1] - rss_samples[0]) / (stream_count - warmup_count)
+        ),
     }
 
 
-def _ratios(requests: Mapping[str, Json]) -> dict[str, float | None]:
+def _ratios(request_stats: Mapping[str, Json]) -> dict[str, float | None]:
     """Returns the gateway's throughput and CPU time relative to the baselines."""
-    gateway, litellm = requests["ours"], requests.get("litellm")
+    gateway, litellm = request_stats["ours"], request_stats.get("litellm")
     return {
-        "throughput_vs_echo": gateway["requests_per_s"] / requests["echo"]["requests_per_s"],
+        "throughput_vs_echo": gateway["requests_per_s"] / request_stats["echo"]["requests_per_s"],
         "throughput_vs_litellm": litellm and gateway["requests_per_s"] / litellm["requests_per_s"],
         "cpu_vs_litellm": litellm and gateway["cpu_us"] / litellm["cpu_us"],
     }

@@ -61,16 +61,18 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
         rounds = [_run_round(file) for _ in range(ROUNDS)]
-        text_s = {
+        seconds_by_format = {
             "csv": _seconds(_ingest, _convert_to_csv(file)),
             "ndjson": _seconds(_ingest, _convert_to_ndjson(file)),
         }
-        memory, large = _peak_memory(file), None
+        memory, large_file_memory = _peak_memory(file), None
         if rows > small_rows:
-            large = _peak_memory(write_payments(Path(folder, "many.parquet"), rows))
-    seconds = {part: median(each[part] for each in rounds) for part in rounds[0]}
-    time_ratios = [each["ingest"] / each["pyarrow"] for each in rounds]
-    check_fractions = [(each["checked"] - each["read"]) / each["ingest"] for each in rounds]
+            large_file_memory = _peak_memory(write_payments(Path(folder, "many.parquet"), rows))
+    seconds = {part: median(timings[part] for timings in rounds) for part in rounds[0]}
+    time_ratios = [timings["ingest"] / timings["pyarrow"] for timings in rounds]
+    check_fractions = [
+        (timings["checked"] - timings["read"]) / timings["ingest"] for timings in rounds
+    ]
     return report(
         "ingest",
         seed=SEED,
@@ -78,17 +80,22 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "rows": rows,
             "rows_per_s_parquet": round(small_rows / seconds["ingest"]),
-            **{f"rows_per_s_{kind}": round(small_rows / secs) for kind, secs in text_s.items()},
+            **{
+                f"rows_per_s_{kind}": round(small_rows / secs)
+                for kind, secs in seconds_by_format.items()
+            },
             **{f"{part}_seconds": round(secs, 3) for part, secs in seconds.items()},
             "time_vs_pyarrow_by_round": [round(ratio, 3) for ratio in time_ratios],
             "checks_share_by_round": [round(ratio, 3) for ratio in check_fractions],
-            "peak_memory_bytes": large,
+            "peak_memory_bytes": large_file_memory,
             "million_rows_peak_memory_bytes": memory,
         },
         ratios={
             "time_vs_pyarrow": median(time_ratios),
             "checks_share": median(check_fractions),
-            "peak_memory_vs_million_rows": None if large is None else large / memory,
+            "peak_memory_vs_million_rows": None
+            if large_file_memory is None
+            else large_file_memory / memory,
         },
         packages=("numpy", "pyarrow", "pyiceberg"),
     )
@@ -96,34 +103,34 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def write_payments(path: Path, rows: int) -> Path:
     """Writes ``rows`` synthetic payments to a Parquet file, sorted by arrival time."""
-    random = np.random.default_rng(SEED)
+    rng = np.random.default_rng(SEED)
     parts = (
-        _generate_payments(random, start, min(_PART_ROWS, rows - start))
+        _generate_payments(rng, start, min(_PART_ROWS, rows - start))
         for start in range(0, rows, _PART_ROWS)
     )
     return _write(path, parts)
 
 
-def _generate_payments(random: np.random.Generator, start: int, rows: int) -> pa.Table:
+def _generate_payments(rng: np.random.Generator, start: int, rows: int) -> pa.Table:
     """Generates one payment per second, each arriving up to a minute late."""
-    number = np.arange(start, start + rows)
-    paid_at = number * _SECOND - random.integers(0, 60 * _SECOND, rows)
+    row_numbers = np.arange(start, start + rows)
+    paid_at = row_numbers * _SECOND - rng.integers(0, 60 * _SECOND, rows)
     return pa.table(
         {
-            "payment": number,
-            "card": pa.array(random.integers(0, 100_000, rows)).cast(pa.string()),
-            "shop": pa.array(random.integers(0, 500, rows)).cast(pa.string()),
-            "amount": random.lognormal(3, 1, rows).round(2),
-            "refund": random.random(rows) < 0.02,
+            "payment": row_numbers,
+            "card": pa.array(rng.integers(0, 100_000, rows)).cast(pa.string()),
+            "shop": pa.array(rng.integers(0, 500, rows)).cast(pa.string()),
+            "amount": rng.lognormal(3, 1, rows).round(2),
+            "refund": rng.random(rows) < 0.02,
             "paid_at": pa.array(paid_at, pa.timestamp("us", "UTC")),
         }
     )
 
 
 def _write(path: Path, parts: Iterator[pa.Table]) -> Path:
-    first = next(parts)
-    with pq.ParquetWriter(path, first.schema, compression="zstd") as file:
-        for part in chain([first], parts):
+    first_part = next(parts)
+    with pq.ParquetWriter(path, first_part.schema, compression="zstd") as file:
+        for part in chain([first_part], parts):
             file.write_table(part)
     return path
 
@@ -146,12 +153,12 @@ def _convert_to_ndjson(file: Path) -> Path:
 
 def _run_round(file: Path) -> dict[str, float]:
     """Times each part once. Interleaving the parts spreads background load evenly."""
-    parts = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
-    return {name: _seconds(part, file) for name, part in parts.items()}
+    steps = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
+    return {name: _seconds(step, file) for name, step in steps.items()}
 
 
-def _seconds(part: Callable[[Path], None], file: Path) -> float:
-    return measure(lambda: part(file))[1].seconds
+def _seconds(step: Callable[[Path], None], file: Path) -> float:
+    return measure(lambda: step(file))[1].seconds
 
 
 def _ingest(file: Path) -> None:

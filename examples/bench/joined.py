@@ -68,10 +68,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         batch = _measure_batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
-        without_join, _ = _measure_stream(
+        baseline_usage, _ = _measure_stream(
             Path(folder, "bare"), events // _STREAM_DIVISOR, pause_s, VIEW
         )
-        with_join, delays_ms = _measure_stream(
+        join_usage, delays_ms = _measure_stream(
             Path(folder, "joined"), events // _STREAM_DIVISOR, pause_s, JOINED_VIEW
         )
     return report(
@@ -82,13 +82,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events": events,
             "batch_tondo_seconds": round(batch["tondo"].seconds, 3),
             "batch_duckdb_seconds": round(batch["duckdb"].seconds, 3),
-            "events_per_s": round(events // _STREAM_DIVISOR / with_join.seconds),
+            "events_per_s": round(events // _STREAM_DIVISOR / join_usage.seconds),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
             "freshness_events_per_s": RATE,
         },
         ratios={
             "batch_time_vs_duckdb": batch["tondo"].seconds / batch["duckdb"].seconds,
-            "stream_rate_vs_no_join": without_join.seconds / with_join.seconds,
+            "stream_rate_vs_no_join": baseline_usage.seconds / join_usage.seconds,
         },
         packages=("duckdb", "numpy", "pyarrow"),
     )
@@ -96,33 +96,39 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     """Joins the same files with both engines, each in its own process, and compares the values."""
-    random = np.random.default_rng(SEED)
+    rng = np.random.default_rng(SEED)
 
-    def table(rows: int, **keys: int) -> pa.Table:
-        times = pa.array(random.integers(0, _SPAN, rows), pa.timestamp("us", tz="UTC"))
+    def random_table(rows: int, **keys: int) -> pa.Table:
+        times = pa.array(rng.integers(0, _SPAN, rows), pa.timestamp("us", tz="UTC"))
         return pa.table(
-            {n: random.integers(0, bound, rows) for n, bound in keys.items()} | {"t": times}
+            {n: rng.integers(0, bound, rows) for n, bound in keys.items()} | {"t": times}
         )
 
-    items, users = events // 100, events // 20
-    changes = table(events // 2, item=items)
-    changes = changes.append_column("price", pa.array(random.gamma(2.0, 20.0, len(changes))))
+    item_count, user_count = events // 100, events // 20
+    changes = random_table(events // 2, item=item_count)
+    changes = changes.append_column("price", pa.array(rng.gamma(2.0, 20.0, len(changes))))
     lake = IcebergLake(folder / "lake")
-    for source, rows in ((CHANGES, changes), (ITEM_VIEWS, table(events, user=users, item=items))):
+    for source, rows in (
+        (CHANGES, changes),
+        (ITEM_VIEWS, random_table(events, user=user_count, item=item_count)),
+    ):
         pq.write_table(rows, folder / f"{source.name}.parquet")
         ingest(lake, source, [folder / f"{source.name}.parquet"])
-    pq.write_table(table(events // 10, user=users), folder / "spine.parquet")
-    costs = {"tondo": in_new_process(_join, folder), "duckdb": in_new_process(_join_in_sql, folder)}
+    pq.write_table(random_table(events // 10, user=user_count), folder / "spine.parquet")
+    usage_by_engine = {
+        "tondo": in_new_process(_join, folder),
+        "duckdb": in_new_process(_join_in_sql, folder),
+    }
     tondo_result, duckdb_result = (
         pq.read_table(folder / f"{engine}.parquet").sort_by(
             [("user", "ascending"), ("t", "ascending")]
         )
-        for engine in costs
+        for engine in usage_by_engine
     )
     compare(
         "price", tondo_result.column("taste__price"), duckdb_result.column("price"), allowed=1e-4
     )
-    return costs
+    return usage_by_engine
 
 
 def _join(folder: Path) -> ResourceUsage:
@@ -130,8 +136,8 @@ def _join(folder: Path) -> ResourceUsage:
         resolve(Library.from_definitions([LAST_PRICE_VIEW]), "taste:*"),
         IcebergLake(folder / "lake"),
     )
-    spine, out = folder / "spine.parquet", folder / "tondo.parquet"
-    return measure(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+    spine, output_path = folder / "spine.parquet", folder / "tondo.parquet"
+    return measure(lambda: join_local(plan, lake, spine, output_path, time_column="t"))[1]
 
 
 def _join_in_sql(folder: Path) -> ResourceUsage:
@@ -163,10 +169,10 @@ def _measure_stream(
             folder / "worker", log, payments, pause_s, view, JoinedSourceData(lake, limits_log)
         )
         limits_log.append(0, _limit_changes(payments, events // 10))
-        catch_up = worker.catch_up(payments.rows(events))
+        catch_up_usage = worker.catch_up(payments.rows(events))
         delays_ms = worker.freshness(payments, min(events, 3 * RATE))
         worker.close()
-    return catch_up, delays_ms
+    return catch_up_usage, delays_ms
 
 
 def _limit_changes(payments: Payments, count: int) -> list[Mapping[str, object]]:

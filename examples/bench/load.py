@@ -124,7 +124,7 @@ def _run_generator(
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the load generator until the end of the block."""
     parts = urlsplit(target.url)
-    connections, seconds, *extra = map(str, arguments)
+    connections, seconds, *extra_args = map(str, arguments)
     with tempfile.NamedTemporaryFile(dir=client.parent) as file:
         for body in target.bodies:
             request = _request_bytes(target, body)
@@ -138,7 +138,7 @@ def _run_generator(
             seconds,
             file.name,
         ]
-        with subprocess.Popen([*prefix, *command, *extra], stdout=subprocess.PIPE) as process:
+        with subprocess.Popen([*prefix, *command, *extra_args], stdout=subprocess.PIPE) as process:
             try:
                 yield process
             finally:

@@ -82,9 +82,9 @@ class MultiModelReplica:
 
     def start(self) -> float:
         """Loads the models that fit in memory; returns the elapsed seconds."""
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         self.slots.apply(DesiredState(tuple(self.models), (), 1))
-        return time.perf_counter() - started
+        return time.perf_counter() - start_time
 
     async def predict(self, name: str, body: bytes) -> None:
         """Requests one prediction over ASGI; raises RuntimeError unless the status is 200."""
@@ -114,52 +114,53 @@ def measure_models(count: int) -> Json:
         replica = MultiModelReplica(Path(folder), count)
         release_memory()
         memory_before = resident_bytes()
-        start_s = replica.start()
+        startup_s = replica.start()
         tune_interpreter()
-        result = _measure(replica, memory_before, start_s)
+        result = _measure(replica, memory_before, startup_s)
         replica.slots.close()
         return result
 
 
-def _measure(replica: MultiModelReplica, memory_before: int, start_s: float) -> Json:
-    random = np.random.default_rng(SEED)
+def _measure(replica: MultiModelReplica, memory_before: int, startup_s: float) -> Json:
+    rng = np.random.default_rng(SEED)
     count = len(replica.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
-    choices = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
-    overall = asyncio.run(_open_loop(replica, _arrivals(random, _RATE, choices.tolist())))
+    choices = rng.choice(count, _REQUESTS * count, p=weights / weights.sum())
+    overall_latencies = asyncio.run(_open_loop(replica, _arrivals(rng, _RATE, choices.tolist())))
     memory, counts = resident_bytes() - memory_before, replica.cache.counts()
-    scan = random.permutation(count)[: int(_SCAN * count)].tolist()
-    hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
-    isolated = asyncio.run(_open_loop(replica, hot))
-    mixed_arrivals = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
-    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only_model=_HOT_MODEL))
+    scanned_models = rng.permutation(count)[: int(_SCAN * count)].tolist()
+    hot_arrivals = _arrivals(rng, _RATE, [0] * int(len(scanned_models) * _RATE / _SCAN_RATE))
+    isolated_latencies = asyncio.run(_open_loop(replica, hot_arrivals))
+    mixed_arrivals = sorted([*hot_arrivals, *_arrivals(rng, _SCAN_RATE, scanned_models)])
+    scan_latencies = asyncio.run(_open_loop(replica, mixed_arrivals, only_model=_HOT_MODEL))
     return report(
         "models",
         seed=SEED,
         baseline="the most requested model, served in isolation",
         values={
             "models": count,
-            "requests": len(overall.ms),
+            "requests": len(overall_latencies.ms),
             "requests_per_s": _RATE,
             "budget_bytes": replica.budget,
-            "start_s": round(start_s, 2),
+            "start_s": round(startup_s, 2),
             "loaded_models": counts.models,
             "loads": counts.loads,
             "evictions": counts.evictions,
-            "cold_share": round(float(overall.is_cold.mean()), 4),
-            "p50_ms": _percentile(overall.ms, 50),
-            "p95_ms": _percentile(overall.ms, 95),
-            "p99_ms": _percentile(overall.ms, 99),
-            "cold_p50_ms": _percentile(overall.ms[overall.is_cold], 50),
-            "cold_p99_ms": _percentile(overall.ms[overall.is_cold], 99),
-            "hot_p99_ms": _percentile(isolated.ms, 99),
-            "hot_p99_during_scan_ms": _percentile(with_scan.ms, 99),
+            "cold_share": round(float(overall_latencies.is_cold.mean()), 4),
+            "p50_ms": _percentile(overall_latencies.ms, 50),
+            "p95_ms": _percentile(overall_latencies.ms, 95),
+            "p99_ms": _percentile(overall_latencies.ms, 99),
+            "cold_p50_ms": _percentile(overall_latencies.ms[overall_latencies.is_cold], 50),
+            "cold_p99_ms": _percentile(overall_latencies.ms[overall_latencies.is_cold], 99),
+            "hot_p99_ms": _percentile(isolated_latencies.ms, 99),
+            "hot_p99_during_scan_ms": _percentile(scan_latencies.ms, 99),
         },
         ratios={
             "memory_vs_budget": memory / replica.budget,
-            "p95_vs_hot_alone": _percentile(overall.ms, 95) / _percentile(isolated.ms, 95),
-            "hot_p99_during_scan_vs_alone": _percentile(with_scan.ms, 99)
-            / _percentile(isolated.ms, 99),
+            "p95_vs_hot_alone": _percentile(overall_latencies.ms, 95)
+            / _percentile(isolated_latencies.ms, 95),
+            "hot_p99_during_scan_vs_alone": _percentile(scan_latencies.ms, 99)
+            / _percentile(isolated_latencies.ms, 99),
         },
         packages=("onnxruntime", "numpy"),
     )
@@ -172,27 +173,27 @@ async def _open_loop(
 
     If ``only_model`` is set, returns only that model's latencies.
     """
-    latencies, cold = list[float](), list[bool]()
-    bodies, started = itertools.cycle(replica.bodies), time.perf_counter()
+    latencies, cold_start_flags = list[float](), list[bool]()
+    bodies, start_time = itertools.cycle(replica.bodies), time.perf_counter()
 
     async def predict(due: float, model: DesiredModel) -> None:
         is_cold = replica.cache.peek(model.key) is None
         await replica.predict(model.name, next(bodies))
         if only_model in ("", model.name):
-            latencies.append(1e3 * (time.perf_counter() - started - due))
-            cold.append(is_cold)
+            latencies.append(1e3 * (time.perf_counter() - start_time - due))
+            cold_start_flags.append(is_cold)
 
-    async with asyncio.TaskGroup() as requests:
-        for due, number in arrivals:
-            await asyncio.sleep(started + due - time.perf_counter())
-            requests.create_task(predict(due, replica.models[number]))
-    return Latencies(np.array(latencies), np.array(cold))
+    async with asyncio.TaskGroup() as task_group:
+        for due, model_index in arrivals:
+            await asyncio.sleep(start_time + due - time.perf_counter())
+            task_group.create_task(predict(due, replica.models[model_index]))
+    return Latencies(np.array(latencies), np.array(cold_start_flags))
 
 
 def _arrivals(
-    random: np.random.Generator, rate: float, models: Sequence[int]
+    rng: np.random.Generator, rate: float, models: Sequence[int]
 ) -> list[tuple[float, int]]:
-    return list(zip(np.cumsum(random.exponential(1 / rate, len(models))), models, strict=True))
+    return list(zip(np.cumsum(rng.exponential(1 / rate, len(models))), models, strict=True))
 
 
 def _percentile(values: Floats, percent: float) -> float:

@@ -81,16 +81,16 @@ def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[fl
     """Returns each request's latency (ms), measured from its scheduled time."""
     clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
-    started = time.perf_counter() + 0.05
+    start_time = time.perf_counter() + 0.05
 
     def read(number: int) -> float:
-        due = started + number / _RATE
-        time.sleep(max(0.0, due - time.perf_counter()))
+        scheduled_time = start_time + number / _RATE
+        time.sleep(max(0.0, scheduled_time - time.perf_counter()))
         reader.read([rows[number % len(rows)]], [clock.now()])
-        return 1_000 * (time.perf_counter() - due)
+        return 1_000 * (time.perf_counter() - scheduled_time)
 
-    with ThreadPoolExecutor(16) as threads:
-        return list(threads.map(read, range(int(seconds * _RATE))))
+    with ThreadPoolExecutor(16) as pool:
+        return list(pool.map(read, range(int(seconds * _RATE))))
 
 
 def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
@@ -115,7 +115,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     password_file = settings.cache_redis_password_file
     client = connect(RedisOptions(settings.cache_redis_url, settings.deadline_s, password_file))
 
-    def redis_s() -> float:
+    def get_redis_cpu_s() -> float:
         times: Any = client.info("cpu")
         return float(times["used_cpu_user"] + times["used_cpu_sys"])
 
@@ -126,8 +126,8 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
         prefix = f"tondo-bench-{uuid4().hex[:8]}"
         tier = RedisTier(client, prefix=prefix)
         try:
-            cached = CachedReads(store, tier, clock, name="L2", life_us=_TTL_US)
-            values |= _measure_reads(f"redis_cache_{name}", plan, cached, redis_s)
+            cached_store = CachedReads(store, tier, clock, name="L2", life_us=_TTL_US)
+            values |= _measure_reads(f"redis_cache_{name}", plan, cached_store, get_redis_cpu_s)
             keys = islice(client.scan_iter(f"{prefix}*", count=_SAMPLE_KEYS), _SAMPLE_KEYS)
             sizes: Any = [client.memory_usage(key) for key in keys]
             values[f"redis_cache_{name}_bytes_per_cell"] = round(fmean(sizes))
@@ -136,7 +136,9 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     return values
 
 
-def _measure_reads(name: str, plan: ServicePlan, store: OnlineReads, server_s: ServerTime) -> Json:
+def _measure_reads(
+    name: str, plan: ServicePlan, store: OnlineReads, get_server_cpu_s: ServerTime
+) -> Json:
     """Measures the CPU cost of sequential reads with the in-process cache disabled."""
     clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
@@ -146,11 +148,11 @@ def _measure_reads(name: str, plan: ServicePlan, store: OnlineReads, server_s: S
             reader.read([rows[number % _ENTITIES]], [clock.now()])
 
     read(_ENTITIES)
-    return _measure_cpu(name, lambda: read(_READS), _READS, server_s)
+    return _measure_cpu(name, lambda: read(_READS), _READS, get_server_cpu_s)
 
 
 def _measure_writes(
-    plan: ServicePlan, store: OnlineStore, server_s: ServerTime, events: int
+    plan: ServicePlan, store: OnlineStore, get_server_cpu_s: ServerTime, events: int
 ) -> Json:
     """Measures the CPU cost per cell of repeatedly writing stream updates."""
     now = SystemClock().now()
@@ -163,16 +165,26 @@ def _measure_writes(
             for version, batch in zip(versions, cells, strict=True):
                 store.write_head(version, 0, batch, Head(offset, now, now))
 
-    return _measure_cpu("cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), server_s)
+    return _measure_cpu(
+        "cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), get_server_cpu_s
+    )
 
 
-def _measure_cpu(name: str, work: Callable[[], None], count: int, server_s: ServerTime) -> Json:
+def _measure_cpu(
+    name: str, operation: Callable[[], None], count: int, get_server_cpu_s: ServerTime
+) -> Json:
     """Returns client and server CPU time per operation, in microseconds."""
-    client, server = time.process_time(), server_s()
-    work()
-    client, after = time.process_time() - client, server_s()
-    elapsed = None if server is None or after is None else after - server
+    client_cpu_s, server_cpu_before = time.process_time(), get_server_cpu_s()
+    operation()
+    client_cpu_s, server_cpu_after = time.process_time() - client_cpu_s, get_server_cpu_s()
+    server_cpu_s = (
+        None
+        if server_cpu_before is None or server_cpu_after is None
+        else server_cpu_after - server_cpu_before
+    )
     return {
-        f"{name}_client_cpu_us": round(1e6 * client / count, 1),
-        f"{name}_server_cpu_us": None if elapsed is None else round(1e6 * elapsed / count, 1),
+        f"{name}_client_cpu_us": round(1e6 * client_cpu_s / count, 1),
+        f"{name}_server_cpu_us": None
+        if server_cpu_s is None
+        else round(1e6 * server_cpu_s / count, 1),
     }

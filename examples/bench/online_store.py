@@ -55,45 +55,58 @@ Rows = Sequence[dict[str, Any]]
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` events per view. Raises BadInput for fewer than 1,000."""
     events = resolve_size(size, EVENTS, 1_000)
-    flights, card_plan, requests = flights_plan(), card_features_plan(), min(REQUESTS, events)
+    five_view_plan, card_plan, request_count = (
+        flights_plan(),
+        card_features_plan(),
+        min(REQUESTS, events),
+    )
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Home(Path(folder)).online)
-        cells = sum(fill(store, plan, events, SystemClock().now()) for plan in (flights, card_plan))
-        rows = request_rows(flights, min(2_000, requests))
+        cell_count = sum(
+            fill(store, plan, events, SystemClock().now()) for plan in (five_view_plan, card_plan)
+        )
+        rows = request_rows(five_view_plan, min(2_000, request_count))
         gc.collect()
         gc.freeze()  # as a replica does after loading
-        l1 = _measure_latencies(flights, store, rows, requests, _TTL_US)
-        cold = _measure_latencies(flights, store, rows, requests, 0)
-        raw_lmdb = _time_raw_lmdb(Path(folder) / "bare", store, flights, rows, requests)
-        batched = _measure_latencies(
-            card_plan, store, request_rows(card_plan, 2_000), requests // 20, 0, _BATCH_SIZE
+        l1_latencies = _measure_latencies(five_view_plan, store, rows, request_count, _TTL_US)
+        cold_latencies = _measure_latencies(five_view_plan, store, rows, request_count, 0)
+        lmdb_latencies = _time_raw_lmdb(
+            Path(folder) / "bare", store, five_view_plan, rows, request_count
         )
-        http, http_ratio = _measure_http(Path(folder), card_plan, 3.0 if size is None else 0.3)
+        batch_latencies = _measure_latencies(
+            card_plan, store, request_rows(card_plan, 2_000), request_count // 20, 0, _BATCH_SIZE
+        )
+        http_stats, http_ratio = _measure_http(
+            Path(folder), card_plan, 3.0 if size is None else 0.3
+        )
     gc.unfreeze()
-    plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
+    plans, online_settings = (
+        {"5_views": five_view_plan, "1_view": flights_plan(1)},
+        platform.settings.online,
+    )
     return report(
         "online-store",
         seed=SEED,
         baseline="raw LMDB reads of the same cells; an HTTP server with a constant response",
         values={
-            "features": len(flights.outputs),
-            "views": len(flights.views),
-            "cells": cells,
-            "l1_p50_us": l1.at(50),
-            "l1_cpu_us": l1.cpu_us,
-            "lmdb_p50_us": cold.at(50),
-            "lmdb_p99_us": cold.at(99),
-            "lmdb_cpu_us": cold.cpu_us,
-            "bare_lmdb_p50_us": raw_lmdb.at(50),
-            "batch100_p50_ms": round(batched.at(50) / 1_000, 2),
-            "batch100_p99_ms": round(batched.at(99) / 1_000, 2),
-            "batch100_cpu_ms": round(batched.cpu_us / 1_000, 2),
-            **measure_cassandra(online, plans, events),
-            **measure_cache(online, plans, events),
-            **http,
+            "features": len(five_view_plan.outputs),
+            "views": len(five_view_plan.views),
+            "cells": cell_count,
+            "l1_p50_us": l1_latencies.at(50),
+            "l1_cpu_us": l1_latencies.cpu_us,
+            "lmdb_p50_us": cold_latencies.at(50),
+            "lmdb_p99_us": cold_latencies.at(99),
+            "lmdb_cpu_us": cold_latencies.cpu_us,
+            "bare_lmdb_p50_us": lmdb_latencies.at(50),
+            "batch100_p50_ms": round(batch_latencies.at(50) / 1_000, 2),
+            "batch100_p99_ms": round(batch_latencies.at(99) / 1_000, 2),
+            "batch100_cpu_ms": round(batch_latencies.cpu_us / 1_000, 2),
+            **measure_cassandra(online_settings, plans, events),
+            **measure_cache(online_settings, plans, events),
+            **http_stats,
         },
         ratios={
-            "lmdb_p50_vs_bare_get": cold.at(50) / raw_lmdb.at(50),
+            "lmdb_p50_vs_bare_get": cold_latencies.at(50) / lmdb_latencies.at(50),
             "http_throughput_vs_bare": http_ratio,
         },
         packages=("lmdb", "numpy", "uvicorn"),
@@ -113,17 +126,24 @@ class Latencies:
 
 
 def _measure_latencies(
-    plan: ServicePlan, store: LmdbStore, rows: Rows, requests: int, ttl_us: int, batch: int = 1
+    plan: ServicePlan,
+    store: LmdbStore,
+    rows: Rows,
+    request_count: int,
+    ttl_us: int,
+    batch_size: int = 1,
 ) -> Latencies:
-    """Measures sequential requests for ``batch`` rows each."""
+    """Measures sequential requests for ``batch_size`` rows each."""
     clock = SystemClock()
     reader = FeatureReader(plan, store, cache_us=ttl_us, clock=clock)
-    batches = [list(rows[start : start + batch]) for start in range(0, len(rows), batch)]
-    return _time_reads(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
+    batches = [list(rows[start : start + batch_size]) for start in range(0, len(rows), batch_size)]
+    return _time_reads(
+        lambda rows: reader.read(rows, [clock.now()] * batch_size), batches, request_count
+    )
 
 
 def _time_raw_lmdb(
-    folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, requests: int
+    folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, request_count: int
 ) -> Latencies:
     """Times the baseline, which fetches the same cells directly from one LMDB file."""
     keys, cells, now = [], dict[bytes, bytes](), SystemClock().now()
@@ -138,22 +158,24 @@ def _time_raw_lmdb(
                 keys[-1].append(b"%d" % number + view.encode() + entity)
                 if cell is not None:
                     cells[keys[-1][-1]] = cell
-    with Checkpoint(folder) as bare:
-        bare.save(1, {"cells": cells.items()})
-        return _time_reads(lambda cell_keys: bare.get("cells", cell_keys), keys, requests)
+    with Checkpoint(folder) as raw_store:
+        raw_store.save(1, {"cells": cells.items()})
+        return _time_reads(lambda cell_keys: raw_store.get("cells", cell_keys), keys, request_count)
 
 
-def _time_reads(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:
-    """Warms up on all inputs, then times ``requests`` calls that cycle through them."""
+def _time_reads(
+    read: Callable[[Any], object], inputs: Sequence[Any], request_count: int
+) -> Latencies:
+    """Warms up on all inputs, then times ``request_count`` calls that cycle through them."""
     for item in inputs:
         read(item)
-    times_us = np.empty(requests)
-    cpu = time.process_time()
-    for number in range(requests):
-        started = time.perf_counter_ns()
+    times_us = np.empty(request_count)
+    cpu_start = time.process_time()
+    for number in range(request_count):
+        start_ns = time.perf_counter_ns()
         read(inputs[number % len(inputs)])
-        times_us[number] = (time.perf_counter_ns() - started) / 1_000
-    return Latencies(times_us, round(1e6 * (time.process_time() - cpu) / requests, 1))
+        times_us[number] = (time.perf_counter_ns() - start_ns) / 1_000
+    return Latencies(times_us, round(1e6 * (time.process_time() - cpu_start) / request_count, 1))
 
 
 def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
@@ -181,7 +203,7 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
         "http_req_per_s": replica_stats[MAX_CONNECTIONS]["requests_per_s"],
         "http_p50_us": replica_stats[1]["p50_us"],
         "http_p99_us": replica_stats[1]["p99_us"],
-        "http_errors": sum(each["errors"] for each in replica_stats.values()),
+        "http_errors": sum(stats["errors"] for stats in replica_stats.values()),
     }
     return values, replica_stats[MAX_CONNECTIONS]["requests_per_s"] / echo_stats[MAX_CONNECTIONS][
         "requests_per_s"

@@ -50,8 +50,8 @@ _REGIONS = ("north", "south", "east", "west")
 def run(platform: Platform, size: int | None = None) -> Json:
     """Benchmarks the pipeline and the class; ``size`` is the number of training rows."""
     count = resolve_size(size, _ROWS, 1_000, "rows")
-    with TemporaryDirectory(prefix="tondo-bench-") as scratch:
-        folder = Path(scratch)
+    with TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
+        folder = Path(temp_dir)
         dataset = _generate_dataset(folder / "rows.parquet", count)
         pipeline = _build_pipeline()
         models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _noop_model(dataset)}
@@ -65,12 +65,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 )
                 for name in models
             }
-        fastapi = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
+        fastapi_results = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
-        mlserver = _measure_mlserver(client, python, folder / "mlserver") if python else None
-    p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in tondo_results.items()}
+        mlserver_rps = _measure_mlserver(client, python, folder / "mlserver") if python else None
+    p50_ms = {
+        name: load_results[1]["p50_us"] / 1_000 for name, load_results in tondo_results.items()
+    }
     throughput = {
-        name: loops[MAX_CONNECTIONS]["requests_per_s"] for name, loops in tondo_results.items()
+        name: load_results[MAX_CONNECTIONS]["requests_per_s"]
+        for name, load_results in tondo_results.items()
     }
     return report(
         "pipelines",
@@ -78,28 +81,30 @@ def run(platform: Platform, size: int | None = None) -> Json:
         baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
         values={
             "pipeline_requests_per_s": throughput["pipeline"],
-            "fastapi_requests_per_s": fastapi[MAX_CONNECTIONS]["requests_per_s"],
+            "fastapi_requests_per_s": fastapi_results[MAX_CONNECTIONS]["requests_per_s"],
             "class_requests_per_s": throughput["nothing"],
-            "mlserver_requests_per_s": mlserver,
+            "mlserver_requests_per_s": mlserver_rps,
             "pipeline_p50_ms": round(p50_ms["pipeline"], 3),
             "class_p50_ms": round(p50_ms["nothing"], 3),
             "class_adds_ms": round(p50_ms["nothing"] - p50_ms["pipeline"], 3),
             "errors": sum(
-                loop["errors"] for loops in tondo_results.values() for loop in loops.values()
+                stats["errors"]
+                for load_results in tondo_results.values()
+                for stats in load_results.values()
             ),
         },
         ratios={
             "pipeline_vs_fastapi": throughput["pipeline"]
-            / fastapi[MAX_CONNECTIONS]["requests_per_s"],
-            "class_vs_mlserver": throughput["nothing"] / mlserver if mlserver else None,
+            / fastapi_results[MAX_CONNECTIONS]["requests_per_s"],
+            "class_vs_mlserver": throughput["nothing"] / mlserver_rps if mlserver_rps else None,
         },
         packages=("scikit-learn", "onnxruntime", "fastapi"),
     )
 
 
-def _build_model(ends: Sequence[int]) -> CanvasModel:
+def _build_model(split_boundaries: Sequence[int]) -> CanvasModel:
     spine = Spine("bench", time="at", label="label")
-    return CanvasModel("bench.asked", "asked", spine, TimeSplit(*pairwise(ends)))
+    return CanvasModel("bench.asked", "asked", spine, TimeSplit(*pairwise(split_boundaries)))
 
 
 def _noop_model(dataset: Dataset) -> FittedModel:
@@ -117,14 +122,17 @@ def _build_plan() -> ServicePlan:
 
 def _generate_dataset(file: Path, rows: int) -> Dataset:
     """Generates a dataset whose label depends on a numeric and a categorical column."""
-    random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
-    numbers = random.normal(size=(rows, len(_NUMERIC_COLUMNS)))
-    regions = random.integers(0, len(_REGIONS), rows)
-    probability = 1 / (1 + np.exp(-numbers[:, 0] - regions + 1.5))
+    rng, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
+    numeric_values = rng.normal(size=(rows, len(_NUMERIC_COLUMNS)))
+    regions = rng.integers(0, len(_REGIONS), rows)
+    probability = 1 / (1 + np.exp(-numeric_values[:, 0] - regions + 1.5))
     columns: dict[str, Any] = {
         "at": pa.array(minutes).cast(pa.timestamp("us", tz="UTC")),
-        "__label": (random.random(rows) < probability).astype(np.float64),
-        **{f"asked__{name}": numbers[:, index] for index, name in enumerate(_NUMERIC_COLUMNS)},
+        "__label": (rng.random(rows) < probability).astype(np.float64),
+        **{
+            f"asked__{name}": numeric_values[:, index]
+            for index, name in enumerate(_NUMERIC_COLUMNS)
+        },
         "asked__place": np.array(_REGIONS)[regions],
     }
     pq.write_table(pa.table(columns), file)
@@ -151,13 +159,13 @@ def _build_pipeline() -> Any:
 def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) -> None:
     """Creates a home directory whose serving state includes the given models."""
     desired_models = []
-    for number, (name, fitted) in enumerate(models.items(), 1):
+    for number, (name, fitted_model) in enumerate(models.items(), 1):
         frame, path = TrainingFrame(dataset.plan, (), {}), folder / name
         path.mkdir(parents=True)
         context = RunContext(
             _build_model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
         )
-        package = steps.assemble(context, dataset, fitted)
+        package = steps.assemble(context, dataset, fitted_model)
         desired_models.append(DesiredModel(name, number, str(package.path), package.digest))
     save_state(Home(folder).serving_state, DesiredState(tuple(desired_models), (), 1))
 
@@ -177,7 +185,9 @@ def _measure_fastapi(
     import joblib
 
     joblib.dump(pipeline, file)
-    bodies = [orjson.dumps({f"asked__{name}": each for name, each in row.items()}) for row in rows]
+    bodies = [
+        orjson.dumps({f"asked__{name}": value for name, value in row.items()}) for row in rows
+    ]
     port = free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.own_server", str(file), str(port)]
@@ -201,5 +211,5 @@ def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
     target = Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
     command = [str(Path(python).with_name("mlserver")), "start", str(folder)]
     with run_server(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
-        loops = closed_loops(client, target, _SECONDS)
-    return float(loops[MAX_CONNECTIONS]["requests_per_s"])
+        load_results = closed_loops(client, target, _SECONDS)
+    return float(load_results[MAX_CONNECTIONS]["requests_per_s"])

@@ -53,13 +53,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
     events, feast_python = resolve_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
     flights_values, flights_ratio = join_flights()
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        small = _measure_latest(Path(folder, "small"), events // 5, 10, feast_python)
-        large = _measure_latest(Path(folder, "large"), events, 5, feast_python)
+        small_results = _measure_latest(Path(folder, "small"), events // 5, 10, feast_python)
+        large_results = _measure_latest(Path(folder, "large"), events, 5, feast_python)
         windowed_input = write_input(
             Path(folder, "windowed"), events, events // 10, keys=events // _MANY_PER_KEY
         )
-        windowed = _compare_with_duckdb(windowed_input, "windowed")
-    tondo_stats = large["tondo"]
+        windowed_results = _compare_with_duckdb(windowed_input, "windowed")
+    tondo_stats = large_results["tondo"]
     return report(
         "point-in-time",
         seed=SEED,
@@ -70,22 +70,22 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "spine_rows": events // 5,
             "rows_per_s": round(events // 5 / tondo_stats["seconds"]),
             "peak_memory_bytes": tondo_stats["peak_memory_bytes"],
-            "small_peak_memory_bytes": small["tondo"]["peak_memory_bytes"],
-            "duckdb_peak_memory_bytes": large["duckdb"]["peak_memory_bytes"],
-            "windowed_peak_memory_bytes": windowed["tondo"]["peak_memory_bytes"],
+            "small_peak_memory_bytes": small_results["tondo"]["peak_memory_bytes"],
+            "duckdb_peak_memory_bytes": large_results["duckdb"]["peak_memory_bytes"],
+            "windowed_peak_memory_bytes": windowed_results["tondo"]["peak_memory_bytes"],
             "windowed_features": len(plan_for_task("windowed").outputs),
-            **_seconds("", large),
-            **_seconds("small_", small),
-            **_seconds("windowed_", windowed),
+            **_seconds("", large_results),
+            **_seconds("small_", small_results),
+            **_seconds("windowed_", windowed_results),
             "feast": "measured" if feast_python else _NO_FEAST,
         },
         ratios={
             "flights_time_vs_duckdb": flights_ratio,
-            "time_vs_duckdb": _ratio(large, "duckdb"),
-            "time_vs_feast": _ratio(large, "feast"),
-            "small_time_vs_duckdb": _ratio(small, "duckdb"),
-            "small_time_vs_feast": _ratio(small, "feast"),
-            "windowed_time_vs_duckdb": _ratio(windowed, "duckdb"),
+            "time_vs_duckdb": _ratio(large_results, "duckdb"),
+            "time_vs_feast": _ratio(large_results, "feast"),
+            "small_time_vs_duckdb": _ratio(small_results, "duckdb"),
+            "small_time_vs_feast": _ratio(small_results, "feast"),
+            "windowed_time_vs_duckdb": _ratio(windowed_results, "duckdb"),
         },
         packages=("duckdb", "numpy", "pyarrow"),
     )
@@ -119,26 +119,28 @@ def _compare_with_duckdb(
     return results
 
 
-def _join(data: JoinInput, task: str, out: Path) -> Json:
+def _join(data: JoinInput, task: str, output_path: Path) -> Json:
     """Runs Tondo's join locally, like ``tondo features join`` without a cluster."""
     plan = plan_for_task(task)
-    return _measure_join(lambda: join_local(plan, data.lake, data.spine, out, time_column="t"))
+    return _measure_join(
+        lambda: join_local(plan, data.lake, data.spine, output_path, time_column="t")
+    )
 
 
-def _join_in_sql(data: JoinInput, task: str, out: Path) -> Json:
+def _join_in_sql(data: JoinInput, task: str, output_path: Path) -> Json:
     """Runs the point-in-time join in DuckDB on all cores."""
     sql = _windowed_sql(data) if task == "windowed" else _latest_sql(data)
     with duckdb.connect() as connection:
         return _measure_join(
             lambda: connection.execute(
-                f"copy ({sql}) to '{out}' (format parquet, compression zstd)"
+                f"copy ({sql}) to '{output_path}' (format parquet, compression zstd)"
             )
         )
 
 
 def _measure_join(join: Callable[[], object]) -> Json:
-    cost = measure(join)[1]
-    return {"seconds": cost.seconds, "peak_memory_bytes": cost.added_memory_bytes}
+    usage = measure(join)[1]
+    return {"seconds": usage.seconds, "peak_memory_bytes": usage.added_memory_bytes}
 
 
 def _latest_sql(data: JoinInput) -> str:
@@ -184,6 +186,6 @@ def compare(name: str, actual: Any, expected: Any, allowed: float = 0.0) -> None
     left, right = (column.cast(pa.float64()).to_numpy() for column in (actual, expected))
     scale = np.maximum(np.abs(right), 1.0)
     matches = (np.abs(left - right) <= _TOLERANCE * scale) | (np.isnan(left) & np.isnan(right))
-    mismatches = int((~matches).sum())
-    if mismatches > allowed * len(left):
-        raise AssertionError(f"{name}: {mismatches} of {len(left)} values differ from DuckDB's")
+    mismatch_count = int((~matches).sum())
+    if mismatch_count > allowed * len(left):
+        raise AssertionError(f"{name}: {mismatch_count} of {len(left)} values differ from DuckDB's")

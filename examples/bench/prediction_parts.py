@@ -69,16 +69,16 @@ def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
         for profiler in profilers:
             profiler.wait()
         profiles = [file.read_text() for file in files.values() if file.exists()]
-    requests = usage.measured["requests"]
-    total, proxy = usage.us_per_request("replicas"), usage.us_per_request("haproxy")
+    request_count = usage.measured["requests"]
+    replica_us, proxy_us = usage.us_per_request("replicas"), usage.us_per_request("haproxy")
     return {
-        "requests": requests,
+        "requests": request_count,
         "errors": usage.measured["errors"],
         "requests_per_s": round(rate, 1),
-        "cpu_us_per_prediction": round(total + proxy, 1),
-        "haproxy_cpu_us": proxy,
-        "replicas_cpu_us": total,
-        "by_part": split_by_component("".join(profiles).splitlines(), total),
+        "cpu_us_per_prediction": round(replica_us + proxy_us, 1),
+        "haproxy_cpu_us": proxy_us,
+        "replicas_cpu_us": replica_us,
+        "by_part": split_by_component("".join(profiles).splitlines(), replica_us),
     }
 
 
@@ -91,16 +91,19 @@ def split_by_component(stacks: Iterable[str], total: float) -> dict[str, float]:
     for line in stacks:
         stack, _, samples = line.rpartition(" ")
         counts[_find_component(stack.split(";"))] += int(samples)
-    per_sample = total / max(counts.total(), 1)
-    return {part: round(samples * per_sample, 1) for part, samples in counts.most_common()}
+    time_per_sample = total / max(counts.total(), 1)
+    return {
+        component: round(samples * time_per_sample, 1)
+        for component, samples in counts.most_common()
+    }
 
 
 def _find_component(frames: list[str]) -> str:
     """Returns the component of the innermost frame that matches a known path."""
     for frame in reversed(frames):
-        for path, part in _COMPONENTS.items():
+        for path, component in _COMPONENTS.items():
             if path in frame:
-                return part
+                return component
     return _OTHER_COMPONENT
 
 
@@ -129,20 +132,20 @@ async def _time_steps(app: PredictionApp, model: LoadedModel, target: Target) ->
 
     requests = [read_request(parse_json(body)) for body in target.bodies]
     inputs = [(plan.rows(request), [request.at or now]) for request in requests]
-    features = [model.reader.read(*each) for each in inputs]
+    features = [model.reader.read(*read_args) for read_args in inputs]
     times = {
         "read the request": await _time_step(
             lambda body: plan.rows(read_request(parse_json(body))), target.bodies
         ),
-        "features": await _time_step(lambda each: model.reader.read(*each), inputs),
+        "features": await _time_step(lambda read_args: model.reader.read(*read_args), inputs),
         "matrix": await _time_step(prepare, features),
         "model": await _time_step(
             lambda matrix: model.runtime.predict(matrix).tolist(), [*map(prepare, features)]
         ),
     }
-    handler = await _time_step(lambda body: _call_handler(app, target, body), target.bodies)
-    times["the rest: routing, key, log, metrics, answer"] = handler - sum(times.values())
-    return {name: round(us, 1) for name, us in (times | {"handler": handler}).items()}
+    handler_us = await _time_step(lambda body: _call_handler(app, target, body), target.bodies)
+    times["the rest: routing, key, log, metrics, answer"] = handler_us - sum(times.values())
+    return {name: round(us, 1) for name, us in (times | {"handler": handler_us}).items()}
 
 
 async def _time_step(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
@@ -151,14 +154,14 @@ async def _time_step(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float
     Yields to the event loop before each call, so that the handler does not have to yield while it
     is being timed.
     """
-    best = [1 << 63] * len(inputs)
+    best_times_ns = [1 << 63] * len(inputs)
     for _ in range(_ROUNDS):
-        for number, item in enumerate(inputs):
+        for index, item in enumerate(inputs):
             await BUSY.turn()
-            started = time.perf_counter_ns()
+            start_ns = time.perf_counter_ns()
             step(item)
-            best[number] = min(best[number], time.perf_counter_ns() - started)
-    return sum(best) / len(best) / 1_000
+            best_times_ns[index] = min(best_times_ns[index], time.perf_counter_ns() - start_ns)
+    return sum(best_times_ns) / len(best_times_ns) / 1_000
 
 
 def _call_handler(app: PredictionApp, target: Target, body: bytes) -> None:

@@ -23,14 +23,14 @@ _NOT_READY = (404, 503)
 
 
 @contextmanager
-def run_server(command: Sequence[str], url: str, **variables: str) -> Iterator[psutil.Process]:
+def run_server(command: Sequence[str], url: str, **env_vars: str) -> Iterator[psutil.Process]:
     """Runs a server and waits until ``url`` responds. Raises Unavailable on failure.
 
     The server inherits this process's environment, except for Ray and Tondo variables.
     """
     base_env = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
     process = subprocess.Popen(
-        command, env=base_env | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        command, env=base_env | env_vars, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
         deadline = time.monotonic() + _START_TIMEOUT_S

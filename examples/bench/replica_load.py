@@ -44,11 +44,11 @@ def run_two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     The tier 4 replica runs at a lower priority.
     """
     entities = write_installation(folder)
-    single = [orjson.dumps({"entities": row}) for row in entities]
+    single_row_bodies = [orjson.dumps({"entities": row}) for row in entities]
     batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
     with run_replica(folder) as tier1_url, run_replica(folder, "nice", "-n", "10") as tier4_url:
         yield TierTargets(
-            Target(f"{tier1_url}/v1/models/tier-1/predict", single),
+            Target(f"{tier1_url}/v1/models/tier-1/predict", single_row_bodies),
             Target(f"{tier4_url}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
         )
 
@@ -62,28 +62,28 @@ def measure_flood(client: Path, tiers: TierTargets, requests: int) -> Json:
     batch_capacity = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
     capacity = saturate(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
     load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
-    without_flood, under_flood, completed = [], [], 0
+    baseline_rounds, flood_rounds, completed_batches = [], [], 0
     for _ in range(_ROUNDS):
-        without_flood.append(open_loop(client, tiers.first, load))
+        baseline_rounds.append(open_loop(client, tiers.first, load))
         with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _MAX_FLOOD_S))) as stop:
-            under_flood.append(open_loop(client, tiers.first, load))
+            flood_rounds.append(open_loop(client, tiers.first, load))
             flood_stats = stop()
-        completed += flood_stats["requests"] - flood_stats["errors"]
+        completed_batches += flood_stats["requests"] - flood_stats["errors"]
         saturate(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
     return {
         "tier1_requests": requests * _ROUNDS,
-        "tier1_errors": sum(each["errors"] for each in (*without_flood, *under_flood)),
+        "tier1_errors": sum(stats["errors"] for stats in (*baseline_rounds, *flood_rounds)),
         "tier1_requests_per_s": round(load.rate, 1),
-        "tier1_p99_alone_ms": _p99_ms(without_flood),
-        "tier1_p99_under_flood_ms": _p99_ms(under_flood),
+        "tier1_p99_alone_ms": _p99_ms(baseline_rounds),
+        "tier1_p99_under_flood_ms": _p99_ms(flood_rounds),
         "flood_batches_per_s": round(rate, 1),
         "flood_batches_possible_per_s": batch_capacity,
-        "flood_batches_answered": completed,
+        "flood_batches_answered": completed_batches,
     }
 
 
 def _p99_ms(rounds: Sequence[Json]) -> float:
-    return float(statistics.median(each["p99_us"] for each in rounds)) / 1_000
+    return float(statistics.median(stats["p99_us"] for stats in rounds)) / 1_000
 
 
 def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
@@ -99,8 +99,8 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
             urls = [stack.enter_context(run_replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
             targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
-            warm = [saturate(client, each, requests // 4, 8) for each in targets]
-            load = load or OpenLoop(_UTILIZATION * warm[0]["requests_per_s"], requests)
+            warmup_stats = [saturate(client, target, requests // 4, 8) for target in targets]
+            load = load or OpenLoop(_UTILIZATION * warmup_stats[0]["requests_per_s"], requests)
             usage = measure_cpu(partial(_load_all, client, targets, load), {"replicas": group})
         values[f"cpu_us_with_{count}_replicas"] = usage.us_per_request("replicas")
     return values
@@ -108,6 +108,6 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
 
 def _load_all(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
     """Load-tests all targets concurrently and returns the total request and error counts."""
-    with ThreadPoolExecutor(len(targets)) as threads:
-        results = list(threads.map(lambda target: open_loop(client, target, load), targets))
-    return {key: sum(each[key] for each in results) for key in ("requests", "errors")}
+    with ThreadPoolExecutor(len(targets)) as pool:
+        results = list(pool.map(lambda target: open_loop(client, target, load), targets))
+    return {key: sum(stats[key] for stats in results) for key in ("requests", "errors")}

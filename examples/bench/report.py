@@ -82,47 +82,47 @@ def resident_bytes() -> int:
 
 
 def measure(
-    work: Callable[[], Result],
-    memory: Callable[[], int] = resident_bytes,
+    function: Callable[[], Result],
+    read_memory: Callable[[], int] = resident_bytes,
     interval_s: float = 0.02,
 ) -> tuple[Result, ResourceUsage]:
-    """Calls ``work`` once and returns its result and resource usage.
+    """Calls ``function`` once and returns its result and resource usage.
 
-    A background thread polls ``memory`` every ``interval_s`` seconds to track the peak.
+    A background thread polls ``read_memory`` every ``interval_s`` seconds to track the peak.
     """
-    memory_before = peak = memory()
-    stop = threading.Event()
+    memory_before = peak_memory = read_memory()
+    stop_event = threading.Event()
 
-    def watch() -> None:
-        nonlocal peak
-        while not stop.wait(interval_s):
-            peak = max(peak, memory())
+    def track_peak_memory() -> None:
+        nonlocal peak_memory
+        while not stop_event.wait(interval_s):
+            peak_memory = max(peak_memory, read_memory())
 
-    watcher = threading.Thread(target=watch, daemon=True)
+    watcher = threading.Thread(target=track_peak_memory, daemon=True)
     watcher.start()
-    started, cpu = time.perf_counter(), time.process_time()
+    start_time, cpu_seconds = time.perf_counter(), time.process_time()
     try:
-        result = work()
-        seconds, cpu = time.perf_counter() - started, time.process_time() - cpu
+        result = function()
+        seconds, cpu_seconds = time.perf_counter() - start_time, time.process_time() - cpu_seconds
     finally:
-        stop.set()
+        stop_event.set()
         watcher.join()
-    peak = max(peak, memory())
-    return result, ResourceUsage(seconds, cpu, peak, peak - memory_before)
+    peak_memory = max(peak_memory, read_memory())
+    return result, ResourceUsage(seconds, cpu_seconds, peak_memory, peak_memory - memory_before)
 
 
-def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:
+def in_new_process(function: Callable[..., Result], *arguments: Any) -> Result:
     """Runs a function in a fresh interpreter, so earlier work cannot skew its memory use.
 
     Raises Unavailable if it fails, for example because the machine has too little memory.
     """
     try:
-        with ProcessPoolExecutor(1, get_context("spawn")) as process:
-            return process.submit(work, *arguments).result()
+        with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+            return pool.submit(function, *arguments).result()
     except TondoError:
         raise
     except Exception as error:
-        message = f"{work.__name__} failed: {type(error).__name__}: {error}"
+        message = f"{function.__name__} failed: {type(error).__name__}: {error}"
         raise Unavailable(
             message, "Use a smaller --size if the process ran out of memory."
         ) from error

@@ -50,14 +50,18 @@ def infer_targets(
     """Builds ``/infer`` targets in three formats. NaN becomes 0, since JSON has no NaN."""
     rows = np.nan_to_num(np.array(repeat_rows(list(matrix)), dtype=np.float32))
     tensor = {"name": "features", "datatype": "FP32", "shape": list(rows.shape)}
-    raw = {"parameters": {"binary_data_size": rows.nbytes}}
-    head = orjson.dumps({"inputs": [tensor | raw], "parameters": {"binary_data_output": True}})
+    binary_parameters = {"parameters": {"binary_data_size": rows.nbytes}}
+    json_header = orjson.dumps(
+        {"inputs": [tensor | binary_parameters], "parameters": {"binary_data_output": True}}
+    )
     text = orjson.dumps({"inputs": [tensor | {"data": rows.ravel().tolist()}]})
     table = pa.table(dict(zip(columns, rows.T, strict=True)))
-    length = f"Inference-Header-Content-Length: {len(head)}"
+    length_header = f"Inference-Header-Content-Length: {len(json_header)}"
     return {
         "json": Target(url, [text], key),
-        "tensors": Target(url, [head + rows.tobytes()], key, "application/octet-stream", [length]),
+        "tensors": Target(
+            url, [json_header + rows.tobytes()], key, "application/octet-stream", [length_header]
+        ),
         "arrow": Target(url, [_to_arrow_ipc(table)], key, _ARROW),
     }
 
@@ -65,14 +69,17 @@ def infer_targets(
 def predict_targets(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
     """Builds ``/predict`` targets in two formats, using the first request's timestamp."""
     rows = repeat_rows(
-        [{"entities": each["entities"], "request": each.get("request", {})} for each in requests]
+        [
+            {"entities": request["entities"], "request": request.get("request", {})}
+            for request in requests
+        ]
     )
-    at = {"at": requests[0]["at"]} if "at" in requests[0] else {}
+    time_field = {"at": requests[0]["at"]} if "at" in requests[0] else {}
     table = pa.Table.from_pylist([row["entities"] | row["request"] for row in rows])
     return {
-        "predict_json": Target(url, [orjson.dumps({"rows": rows, **at})], key),
+        "predict_json": Target(url, [orjson.dumps({"rows": rows, **time_field})], key),
         "predict_arrow": Target(
-            url, [_to_arrow_ipc(table.replace_schema_metadata(at))], key, _ARROW
+            url, [_to_arrow_ipc(table.replace_schema_metadata(time_field))], key, _ARROW
         ),
     }
 

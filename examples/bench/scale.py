@@ -61,34 +61,40 @@ def run(platform: Platform, size: int | None = None) -> Json:
     Raises BadInput below 10,000 events, Unavailable if a process fails.
     """
     events, settings = resolve_size(size, EVENTS, 10_000), platform.settings
-    counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
-    servers: Json = {}
+    worker_counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
+    server_stats: Json = {}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        large, small = (
+        large_input, small_input = (
             _create_input(Path(folder, str(count)), count) for count in (events, events // 10)
         )
-        by_workers = {count: in_new_process(_measure_on_ray, large, count) for count in counts}
-        small_results = in_new_process(_measure_on_ray, small, counts[-1])
+        stats_by_workers = {
+            count: in_new_process(_measure_on_ray, large_input, count) for count in worker_counts
+        }
+        small_results = in_new_process(_measure_on_ray, small_input, worker_counts[-1])
         if settings.storage.url:
-            servers |= _time_storage_join(settings.storage.url, small)
+            server_stats |= _time_storage_join(settings.storage.url, small_input)
         if settings.state.url:
-            servers |= _measure_postgres_registry(settings.state)
+            server_stats |= _measure_postgres_registry(settings.state)
         commit_stats = _measure_commits(
             Path(folder, "lake"),
             max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENTS),
         )
-    serial, parallel = by_workers[1], by_workers[counts[-1]]
+    serial_stats, parallel_stats = stats_by_workers[1], stats_by_workers[worker_counts[-1]]
     ratios = {
         "landing_with_many_snapshots": commit_stats["landing_ms_many"]
         / commit_stats["landing_ms_few"],
         "join_from_storage": None,
     }
-    if "join_seconds_storage" in servers:
-        ratios["join_from_storage"] = servers["join_seconds_storage"] / servers["join_seconds_disk"]
-    for work in ("join", "materialize"):
-        ratios[f"{work}_speedup"] = serial[f"{work}_seconds"] / parallel[f"{work}_seconds"]
-        for metric in (f"{work}_seconds", f"{work}_memory_bytes"):
-            ratios[f"{metric}_vs_tenth"] = parallel[metric] / small_results[metric]
+    if "join_seconds_storage" in server_stats:
+        ratios["join_from_storage"] = (
+            server_stats["join_seconds_storage"] / server_stats["join_seconds_disk"]
+        )
+    for task in ("join", "materialize"):
+        ratios[f"{task}_speedup"] = (
+            serial_stats[f"{task}_seconds"] / parallel_stats[f"{task}_seconds"]
+        )
+        for metric in (f"{task}_seconds", f"{task}_memory_bytes"):
+            ratios[f"{metric}_vs_tenth"] = parallel_stats[metric] / small_results[metric]
     return report(
         "scale",
         seed=SEED,
@@ -97,12 +103,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events": events,
             **{
                 f"{name}_{n}": value
-                for n, stats in by_workers.items()
+                for n, stats in stats_by_workers.items()
                 for name, value in stats.items()
             },
             **{f"tenth_{name}": value for name, value in small_results.items()},
             **commit_stats,
-            **servers,
+            **server_stats,
         },
         ratios=ratios,
         packages=("pyarrow", "ray"),
@@ -144,10 +150,10 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
         ),
     }  # fmt: skip
     values = {}
-    for name, work in tasks.items():
-        cost = measure(work, _max_worker_memory, interval_s=0.1)[1]
-        values[f"{name}_seconds"] = round(cost.seconds, 2)
-        values[f"{name}_memory_bytes"] = cost.peak_memory_bytes
+    for name, task in tasks.items():
+        usage = measure(task, _max_worker_memory, interval_s=0.1)[1]
+        values[f"{name}_seconds"] = round(usage.seconds, 2)
+        values[f"{name}_memory_bytes"] = usage.peak_memory_bytes
     ray.shutdown()
     return values
 
@@ -189,8 +195,8 @@ def _time_storage_join(url: str, data: JoinInput) -> Json:
         ingest(remote_lake, SOURCE, [data.events])
         for _ in range(_ROUNDS):
             for kind, lake in (("disk", data.lake), ("storage", remote_lake)):
-                out = data.folder / "joined.parquet"
-                join = partial(join_local, plan, lake, data.spine, out, time_column="t")
+                output_path = data.folder / "joined.parquet"
+                join = partial(join_local, plan, lake, data.spine, output_path, time_column="t")
                 times[kind].append(_seconds(join))
     finally:
         open_storage(url).remove(name)
@@ -227,7 +233,7 @@ def _drop(*schemas: PostgresSchema) -> None:
             connection.execute(f"DROP SCHEMA IF EXISTS {schema.name} CASCADE".encode())
 
 
-def _seconds(work: Callable[[], object]) -> float:
-    started = time.perf_counter()
-    work()
-    return time.perf_counter() - started
+def _seconds(function: Callable[[], object]) -> float:
+    start_time = time.perf_counter()
+    function()
+    return time.perf_counter() - start_time

@@ -61,30 +61,32 @@ def run(platform: Platform, size: int | None = None) -> Json:
     ``size`` is the number of open-loop requests, and also scales down the other long phases. Raises
     BadInput if it is less than 1,000.
     """
-    requests = resolve_size(size, REQUESTS, 1_000, "requests")
-    scale = min(1.0, requests / REQUESTS)
+    request_count = resolve_size(size, REQUESTS, 1_000, "requests")
+    scale = min(1.0, request_count / REQUESTS)
     p99_requests = max(2_000, round(scale * 5_000))
     cluster = running_cluster(platform)
     package, tondo_target = _load_champion(platform), deployed_target(platform)
-    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
-        folder = Path(scratch)
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
+        folder = Path(temp_dir)
         client = build_client(folder)
         baselines = _configure_baselines(package, folder, platform.settings.bench.mlserver_python)
-        loops, values = {"ours": closed_loops(client, tondo_target, _SECONDS)}, Json()
+        load_results, values = {"ours": closed_loops(client, tondo_target, _SECONDS)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
-                loops[name] = closed_loops(client, baseline.target, _SECONDS)
-                values |= _measure_baseline(client, name, baseline.target, process, loops[name])
+                load_results[name] = closed_loops(client, baseline.target, _SECONDS)
+                values |= _measure_baseline(
+                    client, name, baseline.target, process, load_results[name]
+                )
         groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
-        values |= measure_sustained_load(client, tondo_target, groups, requests)
-        sizes = [process.memory_info().rss for process in groups["replicas"]]
-        values["replica_memory_bytes"] = max(sizes)
+        values |= measure_sustained_load(client, tondo_target, groups, request_count)
+        rss_sizes = [process.memory_info().rss for process in groups["replicas"]]
+        values["replica_memory_bytes"] = max(rss_sizes)
         values |= measure_formats(client, _batch_targets(package, tondo_target), groups["replicas"])
         with run_two_tiers(folder / "tiers", _BATCH) as tiers:
             values |= measure_flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
-    multi_model = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
-    tondo_runs = loops["ours"].values()
+    multi_model_stats = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
+    tondo_runs = load_results["ours"].values()
     return report(
         "serving",
         seed=SEED,
@@ -92,19 +94,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             **{
                 f"{name}_{connections}": result
-                for name, results in loops.items()
+                for name, results in load_results.items()
                 for connections, result in results.items()
             },
             **values,
-            "requests": sum(each["requests"] for each in tondo_runs) + values["open_loop_requests"],
-            "errors": sum(each["errors"] for each in tondo_runs) + values["open_loop_errors"],
-            "many_models": multi_model["models"],
-            "many_models_p95_ms": multi_model["p95_ms"],
-            "cold_load_p99_ms": multi_model["cold_p99_ms"],
+            "requests": sum(stats["requests"] for stats in tondo_runs)
+            + values["open_loop_requests"],
+            "errors": sum(stats["errors"] for stats in tondo_runs) + values["open_loop_errors"],
+            "many_models": multi_model_stats["models"],
+            "many_models_p95_ms": multi_model_stats["p95_ms"],
+            "cold_load_p99_ms": multi_model_stats["cold_p99_ms"],
             "steps_us": _time_steps(platform, tondo_target),
         },
         ratios={
-            **_ratios(loops),
+            **_ratios(load_results),
             "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
             / values["tier1_p99_alone_ms"],
             "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]
@@ -139,15 +142,15 @@ def _configure_baselines(
 
     matrix: Any = package.prepare_table(package.samples().slice(0, 1))
     row = np.nan_to_num(matrix[0]).tolist()  # JSON has no NaN
-    native, onnx = package.path / FILES["xgboost"], folder / FILES["onnx"]
-    convert_to_onnx(native, onnx, len(row))
+    xgboost_path, onnx_path = package.path / FILES["xgboost"], folder / FILES["onnx"]
+    convert_to_onnx(xgboost_path, onnx_path, len(row))
     baselines = {
-        "bare": _configure_baseline("bare", onnx, row),
-        "stock": _configure_baseline("stock_serve", native, row),
+        "bare": _configure_baseline("bare", onnx_path, row),
+        "stock": _configure_baseline("stock_serve", xgboost_path, row),
     }
     if mlserver_python:
         baselines["mlserver"] = _configure_mlserver(
-            mlserver_python, native, row, folder / "mlserver"
+            mlserver_python, xgboost_path, row, folder / "mlserver"
         )
     return baselines
 
@@ -183,20 +186,24 @@ def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: 
 
 
 def _measure_baseline(
-    client: Path, name: str, target: Target, process: psutil.Process, loops: Mapping[int, Json]
+    client: Path,
+    name: str,
+    target: Target,
+    process: psutil.Process,
+    load_results: Mapping[int, Json],
 ) -> Json:
     """Measures a baseline server's CPU time and tail latency under load."""
-    requests = round(loops[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
-    load = measure_sustained_load(
-        client, target, {"server": process_tree(process)}, requests, peak_divisor=1
+    request_count = round(load_results[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
+    load_stats = measure_sustained_load(
+        client, target, {"server": process_tree(process)}, request_count, peak_divisor=1
     )
     metrics = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
-    values = {f"{name}_{metric}": load[metric] for metric in metrics}
+    values = {f"{name}_{metric}": load_stats[metric] for metric in metrics}
     if name == "bare":
         (body,) = target.bodies
         rows = orjson.dumps({"features": repeat_rows([orjson.loads(body)["features"]])})
-        large = measure_formats(client, {name: Target(target.url, [rows])}, [process])
-        values["rows_per_s_bare"] = large["rows_per_s_bare"]
+        batch_stats = measure_formats(client, {name: Target(target.url, [rows])}, [process])
+        values["rows_per_s_bare"] = batch_stats["rows_per_s_bare"]
     return values
 
 
@@ -238,9 +245,9 @@ def _steal_time_s() -> float:
     return float(getattr(psutil.cpu_times(), "steal", 0.0))
 
 
-def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
+def _ratios(load_results: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
     """Returns Tondo's throughput and latency relative to the baselines."""
-    tondo_stats, bare_stats = loops["ours"], loops["bare"]
+    tondo_stats, bare_stats = load_results["ours"], load_results["bare"]
     return {
         "throughput_vs_bare_1": tondo_stats[1]["requests_per_s"] / bare_stats[1]["requests_per_s"],
         "p50_vs_bare": tondo_stats[1]["p50_us"] / bare_stats[1]["p50_us"],
@@ -248,7 +255,7 @@ def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
         **{
             f"throughput_vs_{name}": tondo_stats[MAX_CONNECTIONS]["requests_per_s"]
             / baseline[MAX_CONNECTIONS]["requests_per_s"]
-            for name, baseline in loops.items()
+            for name, baseline in load_results.items()
             if name != "ours"
         },
     }

@@ -71,16 +71,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
         log_kind, log, open_log = stack.enter_context(_temporary_log(platform, root))
         worker = BenchWorker(root / "json", log, payments, pause_s)
-        from_json = worker.catch_up(payments.rows(events))
-        topics = {
+        json_usage = worker.catch_up(payments.rows(events))
+        topic_timings = {
             name: worker.follow(payments.rows(events), name, open_log).seconds
             for name in encoders()
         }
         delays_ms = worker.freshness(payments, min(events, 5 * RATE))
-        cells, state = worker.sizes()
+        cell_bytes, state_bytes = worker.sizes()
         worker.close()
-        from_arrow = _measure_arrow(root / "arrow", payments, events, pause_s)
-        baseline_usage, avro_s = _measure_baseline(payments.rows(events)), topics.get("avro")
+        arrow_usage = _measure_arrow(root / "arrow", payments, events, pause_s)
+        baseline_usage, avro_s = _measure_baseline(payments.rows(events)), topic_timings.get("avro")
     return report(
         "stream",
         seed=SEED,
@@ -91,22 +91,22 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events": events,
             "entities": payments.entities,
             "aggregations": len(VIEW.features),
-            "events_per_s_json": round(events / from_json.seconds),
-            "events_per_cpu_s_json": round(events / from_json.cpu_s),
-            "events_per_s_topic": round(events / topics["json"]),
-            "events_per_s_arrow": round(events / from_arrow.seconds),
-            "events_per_cpu_s_arrow": round(events / from_arrow.cpu_s),
+            "events_per_s_json": round(events / json_usage.seconds),
+            "events_per_cpu_s_json": round(events / json_usage.cpu_s),
+            "events_per_s_topic": round(events / topic_timings["json"]),
+            "events_per_s_arrow": round(events / arrow_usage.seconds),
+            "events_per_cpu_s_arrow": round(events / arrow_usage.cpu_s),
             "freshness_p50_ms": round(float(np.percentile(delays_ms, 50)), 1),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
             "freshness_events_per_s": RATE,
-            "state_bytes_per_key": state,
-            "online_bytes_per_key": cells,
+            "state_bytes_per_key": state_bytes,
+            "online_bytes_per_key": cell_bytes,
         },
         ratios={
-            "topic_rate_vs_own_log": from_json.seconds / topics["json"],
-            "avro_topic_rate_vs_own_log": avro_s and from_json.seconds / avro_s,
-            "json_time_vs_bare_loop": from_json.seconds / baseline_usage.seconds,
-            "arrow_time_vs_bare_loop": from_arrow.seconds / baseline_usage.seconds,
+            "topic_rate_vs_own_log": json_usage.seconds / topic_timings["json"],
+            "avro_topic_rate_vs_own_log": avro_s and json_usage.seconds / avro_s,
+            "json_time_vs_bare_loop": json_usage.seconds / baseline_usage.seconds,
+            "arrow_time_vs_bare_loop": arrow_usage.seconds / baseline_usage.seconds,
         },
         packages=("numpy", "pyarrow", "lmdb"),
     )
@@ -130,17 +130,17 @@ class BenchWorker:
         payments: Payments,
         pause_s: float,
         view: FeatureView = VIEW,
-        joined: JoinedSourceData | None = None,
+        joined_source: JoinedSourceData | None = None,
     ) -> None:
         self._log, self._store = log, _create_store(folder / "online", payments.version(view))
         self._pause_s, self._thresholds = pause_s, gc.get_threshold()
         gc.set_threshold(GC_THRESHOLD)
         self._checkpoint = Checkpoint(folder / "checkpoint")
-        self._settling_us = 0 if joined is None else JOIN_DELAY
+        self._settling_us = 0 if joined_source is None else JOIN_DELAY
         self._processor = StreamProcessor(
             view.source, [view], 0, log=log, checkpoint=self._checkpoint, store=self._store,
-            lake=MemoryLake() if joined is None else joined.lake,
-            open_log=None if joined is None else lambda source: joined.log,
+            lake=MemoryLake() if joined_source is None else joined_source.lake,
+            open_log=None if joined_source is None else lambda source: joined_source.log,
         )  # fmt: skip
         self.catch_up(payments.history())
 
@@ -155,10 +155,12 @@ class BenchWorker:
         log: Any = self._log
         end, context = log.end(0) + len(rows), get_context("spawn")
         log.close()  # so that the other process can append
-        ready = context.Barrier(2, timeout=_START_TIMEOUT_S)
-        copier = context.Process(target=_copy, args=(rows, format, open_log, ready), daemon=True)
+        start_barrier = context.Barrier(2, timeout=_START_TIMEOUT_S)
+        copier = context.Process(
+            target=_copy, args=(rows, format, open_log, start_barrier), daemon=True
+        )
         copier.start()
-        ready.wait()
+        start_barrier.wait()
 
         def read() -> None:
             while self._processor.offset < end and not copier.exitcode:
@@ -174,28 +176,32 @@ class BenchWorker:
 
     def freshness(self, payments: Payments, events: int) -> list[float]:
         """Returns the delay (ms) until each batch is readable, under open-loop load."""
-        batches = int(events / (RATE * _BATCH_S))
-        rows = [payments.rows(int(RATE * _BATCH_S)) for _ in range(batches)]
-        appended: list[tuple[int, float]] = []
+        batch_count = int(events / (RATE * _BATCH_S))
+        rows = [payments.rows(int(RATE * _BATCH_S)) for _ in range(batch_count)]
+        appended_batches: list[tuple[int, float]] = []
 
         def produce() -> None:
-            started = time.perf_counter()
+            start_time = time.perf_counter()
             for number, batch in enumerate(rows):
-                due = started + number * _BATCH_S
-                time.sleep(max(0.0, due - time.perf_counter()))
-                appended.append((self._log.append(0, batch), due))
+                scheduled_time = start_time + number * _BATCH_S
+                time.sleep(max(0.0, scheduled_time - time.perf_counter()))
+                appended_batches.append((self._log.append(0, batch), scheduled_time))
 
         threading.Thread(target=produce, daemon=True).start()
         delays_ms, throttle = list[float](), FlushThrottle(self._pause_s / 2)
-        while len(delays_ms) < batches:
+        while len(delays_ms) < batch_count:
             cutoff = SystemClock().now() - self._settling_us
             is_behind = self._processor.step(before=cutoff) > 0
             if not throttle.is_due(is_behind):
                 continue
             self._processor.flush()
             now = time.perf_counter()
-            pending, offset = appended[len(delays_ms) :], self._processor.offset
-            delays_ms += [1_000 * (now - due) for end, due in pending if end <= offset]
+            pending_batches, offset = appended_batches[len(delays_ms) :], self._processor.offset
+            delays_ms += [
+                1_000 * (now - scheduled_time)
+                for end, scheduled_time in pending_batches
+                if end <= offset
+            ]
             if not is_behind:
                 time.sleep(self._pause_s)
         return delays_ms
@@ -205,8 +211,8 @@ class BenchWorker:
         (version,) = self._store.versions(view_id(VIEW))
         states = dict(self._checkpoint.scan(space_of(version)))
         entities = self._store.read([(version.view, key) for key in states], SystemClock().now())
-        cells = [len(cell) for entity in entities for cell in entity.heads if cell is not None]
-        return sum(cells) // len(cells), sum(map(len, states.values())) // len(states)
+        cell_sizes = [len(cell) for entity in entities for cell in entity.heads if cell is not None]
+        return sum(cell_sizes) // len(cell_sizes), sum(map(len, states.values())) // len(states)
 
     def close(self) -> None:
         """Releases the partition."""
@@ -221,7 +227,7 @@ class BenchWorker:
                 self._processor.flush()
 
 
-def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
+def _copy(rows: Rows, format: str, open_log: OpenLog, start_barrier: Barrier) -> None:
     """Encodes rows as topic messages and copies them to the log, like TopicCopier."""
     messages, log = MemoryTopicReader(rows, encoders()[format]), open_log()
     convert = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
@@ -231,7 +237,7 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
     gc.set_threshold(GC_THRESHOLD)
     with closing(TopicFeed(log, 0, messages, convert, history)) as feed:
         feed.settle()  # indexes the existing log, which a copier does only when it starts
-        ready.wait()
+        start_barrier.wait()
         while messages.rest:
             feed.step()
 
@@ -243,11 +249,11 @@ def _measure_arrow(folder: Path, payments: Payments, events: int, pause_s: float
     with Checkpoint(folder / "checkpoint") as checkpoint:
         generation = Generation(GenerationProgress(version, None, version.cut), algebra, checkpoint)
 
-        def process(blocks: list[pa.Table], start: int) -> None:
-            throttle, last = FlushThrottle(pause_s / 2), start + len(blocks) - 1
+        def process_blocks(blocks: list[pa.Table], start: int) -> None:
+            throttle, last_offset = FlushThrottle(pause_s / 2), start + len(blocks) - 1
             for offset, block in enumerate(blocks, start):
                 generation.add(tile_updates(algebra, block), block)
-                if not throttle.is_due(is_behind=offset < last):
+                if not throttle.is_due(is_behind=offset < last_offset):
                     continue
                 cells, changes = generation.settled()
                 store.write_head(version, 0, cells, generation.head(offset))
@@ -255,9 +261,9 @@ def _measure_arrow(folder: Path, payments: Payments, events: int, pause_s: float
                 generation.saved()
 
         history = _blocks(payments.history())
-        process(history, 1)
+        process_blocks(history, 1)
         blocks = _blocks(payments.rows(events))
-        return measure(lambda: process(blocks, len(history) + 1))[1]
+        return measure(lambda: process_blocks(blocks, len(history) + 1))[1]
 
 
 def _blocks(rows: Rows) -> list[pa.Table]:
@@ -270,17 +276,19 @@ def _blocks(rows: Rows) -> list[pa.Table]:
 def _measure_baseline(rows: Rows) -> ResourceUsage:
     """Times the baseline: a plain loop with five running aggregates per card."""
     messages = [orjson.dumps(row) for row in rows]
-    cards: dict[str, tuple[int, float, float, float, float]] = {}
+    totals_by_card: dict[str, tuple[int, float, float, float, float]] = {}
 
-    def loop() -> None:
+    def aggregate() -> None:
         for message in messages:
             row = orjson.loads(message)
             amount = row["amount"]
-            number, sum_, _, peak, _ = cards.get(row["card"], (0, 0.0, 0.0, amount, amount))
-            number, sum_ = number + 1, sum_ + amount
-            cards[row["card"]] = number, sum_, sum_ / number, max(peak, amount), amount
+            count, sum_, _, max_amount, _ = totals_by_card.get(
+                row["card"], (0, 0.0, 0.0, amount, amount)
+            )
+            count, sum_ = count + 1, sum_ + amount
+            totals_by_card[row["card"]] = count, sum_, sum_ / count, max(max_amount, amount), amount
 
-    return measure(loop)[1]
+    return measure(aggregate)[1]
 
 
 def _create_store(folder: Path, version: Version) -> LmdbStore:

@@ -58,20 +58,20 @@ def write_input(folder: Path, events: int, rows: int, keys: int) -> JoinInput:
     """Writes 90 days of random events and a spine with random timestamps for the same keys."""
     data = JoinInput(folder)
     folder.mkdir()
-    random = np.random.default_rng(SEED)
-    columns = _keys_and_times(random, events, keys)
-    columns |= {name: random.normal(size=events) for name in COLUMNS}
+    rng = np.random.default_rng(SEED)
+    columns = _keys_and_times(rng, events, keys)
+    columns |= {name: rng.normal(size=events) for name in COLUMNS}
     pq.write_table(pa.table(columns), data.events, row_group_size=_ROW_GROUP)
     ingest(data.lake, SOURCE, [data.events])
-    spine = _keys_and_times(random, rows, keys) | {"n": np.arange(rows)}
+    spine = _keys_and_times(rng, rows, keys) | {"n": np.arange(rows)}
     pq.write_table(pa.table(spine), data.spine, row_group_size=_ROW_GROUP)
     return data
 
 
-def _keys_and_times(random: np.random.Generator, size: int, keys: int) -> dict[str, Any]:
-    times = random.integers(0, _DAYS * 86_400_000_000, size)
+def _keys_and_times(rng: np.random.Generator, size: int, keys: int) -> dict[str, Any]:
+    times = rng.integers(0, _DAYS * 86_400_000_000, size)
     return {
-        "k": random.integers(0, keys, size),
+        "k": rng.integers(0, keys, size),
         "t": pa.array(times, pa.timestamp("us", tz="UTC")),
     }
 

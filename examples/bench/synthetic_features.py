@@ -34,12 +34,12 @@ _THRESHOLDS = (0.0, 10.0, 20.0, 40.0, 80.0)
 _ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
 
 
-def flights_plan(views: int | None = None) -> ServicePlan:
-    """Returns a plan for the example model's stored features, limited to ``views`` views if set."""
+def flights_plan(limit: int | None = None) -> ServicePlan:
+    """Returns a plan for the example model's stored features, limited to ``limit`` views if set."""
     library = load_library(PROJECT)
     plan = resolve(library, SERVICE)
-    stored = {view.role for view in plan.views[:views]}
-    return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored))
+    stored_roles = {view.role for view in plan.views[:limit]}
+    return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored_roles))
 
 
 def card_features_plan() -> ServicePlan:
@@ -56,48 +56,50 @@ def card_features_plan() -> ServicePlan:
 
 def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
     """Publishes random data for every view in a plan and returns the number of cells written."""
-    cut, total = now - _HEAD_HOURS * 3_600_000_000, 0
+    cutoff, cell_count = now - _HEAD_HOURS * 3_600_000_000, 0
     for view in {part.view.name: part.view for part in plan.views}.values():
         table = random_events(view.source, events, now)
-        available = table.column(view.source.available_at)
-        in_tail = np.asarray(available.cast(pa.int64()).to_numpy() < cut)
-        version = Version(view_id(view), 1, cut, 1)
-        total += store.write_tail(version, tail_cells(view, table.filter(pa.array(in_tail)), cut))
+        available_times = table.column(view.source.available_at)
+        in_tail = np.asarray(available_times.cast(pa.int64()).to_numpy() < cutoff)
+        version = Version(view_id(view), 1, cutoff, 1)
+        cell_count += store.write_tail(
+            version, tail_cells(view, table.filter(pa.array(in_tail)), cutoff)
+        )
         cells = list(head_cells(view, table.filter(pa.array(~in_tail))))
         store.write_head(version, 0, cells, Head(events, now - 1, now + _HEARTBEAT_LEAD_US))
         store.publish(version)
-        total += len(cells)
-    return total
+        cell_count += len(cells)
+    return cell_count
 
 
 def request_rows(plan: ServicePlan, rows: int) -> list[dict[str, Any]]:
     """Generates request rows with random keys, including some unknown entities."""
-    random = np.random.default_rng(SEED + 1)
-    columns = {name: _random_keys(random, name, rows) for name in plan.key_columns}
+    rng = np.random.default_rng(SEED + 1)
+    columns = {name: _random_keys(rng, name, rows) for name in plan.key_columns}
     return [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
 
 
 def random_events(source: Source, events: int, now: int) -> pa.Table:
     """Generates events over the last eight days, each with a five-minute arrival delay."""
-    random = np.random.default_rng(SEED)
-    times = np.sort(now - random.integers(300_000_001, _DAYS * 86_400_000_000, events))
+    rng = np.random.default_rng(SEED)
+    times = np.sort(now - rng.integers(300_000_001, _DAYS * 86_400_000_000, events))
     columns: dict[str, pa.Array] = {}
     for name, dtype in source.view_columns.items():
         if name in (source.event_time, source.available_at):
             lag = 300_000_000 if name == source.available_at else 0
             columns[name] = pa.array(times + lag).cast(to_arrow("time"))
         elif dtype == "float":
-            columns[name] = pa.array(np.round(random.gamma(2.0, 10.0, events), 1))
+            columns[name] = pa.array(np.round(rng.gamma(2.0, 10.0, events), 1))
         else:
-            columns[name] = pa.array(_random_keys(random, name, events))
+            columns[name] = pa.array(_random_keys(rng, name, events))
     return pa.table(columns)
 
 
-def _random_keys(random: np.random.Generator, name: str, size: int) -> list[str]:
-    entities = _ENTITIES.get(name)
+def _random_keys(rng: np.random.Generator, name: str, size: int) -> list[str]:
+    entity_count = _ENTITIES.get(name)
     numbers: Sequence[int] = range(size)
-    if entities is not None:
-        numbers = random.integers(0, entities, size).tolist()
+    if entity_count is not None:
+        numbers = rng.integers(0, entity_count, size).tolist()
     return [f"{name}-{number:05d}" for number in numbers]
 
 

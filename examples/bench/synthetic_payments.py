@@ -45,13 +45,13 @@ class Payments:
 
     def rows(self, events: int, spread_us: int = _LATE_US) -> Rows:
         """Generates payments with unordered timestamps within the last ``spread_us`` µs."""
-        random, now = self._random, self._clock.now()
-        cards = random.integers(0, self.entities, events).tolist()
-        amounts = np.round(random.gamma(2.0, 20.0, events), 2).tolist()
-        times = (now - random.integers(1, spread_us, events)).tolist()
+        rng, now = self._random, self._clock.now()
+        cards = rng.integers(0, self.entities, events).tolist()
+        amounts = np.round(rng.gamma(2.0, 20.0, events), 2).tolist()
+        times = (now - rng.integers(1, spread_us, events)).tolist()
         return [
-            {"card": f"card-{card:06d}", "amount": amount, "at": at, "known": None}
-            for card, amount, at in zip(cards, amounts, times, strict=True)
+            {"card": f"card-{card:06d}", "amount": amount, "at": timestamp, "known": None}
+            for card, amount, timestamp in zip(cards, amounts, times, strict=True)
         ]
 
     def history(self) -> Rows:

@@ -59,25 +59,23 @@ def run_replica(folder: Path, *prefix: str) -> Iterator[str]:
     port = free_port()
     command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
     url = f"http://{HOST}:{port}"
-    ready = f"{url}/v2/health/ready"
-    with run_server(command, ready, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
+    readiness_url = f"{url}/v2/health/ready"
+    with run_server(command, readiness_url, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
         yield url
 
 
 def write_model(folder: Path, plan: ServicePlan) -> Package:
     """Trains 100 trees of depth 6 on random features and returns the saved model package."""
-    random = np.random.default_rng(_SEED)
+    rng = np.random.default_rng(_SEED)
     rows = pa.table(
         {
-            output.column: pa.array(_random_values(random, output.dtype)).cast(
-                to_arrow(output.dtype)
-            )
+            output.column: pa.array(_random_values(rng, output.dtype)).cast(to_arrow(output.dtype))
             for output in plan.outputs
         }
     )
     columns = matrix_columns(plan)
     matrix = compile_table(plan, columns)(rows)
-    label = (matrix[:, 0] + random.normal(size=_ROWS) > np.median(matrix[:, 0])).astype(float)
+    label = (matrix[:, 0] + rng.normal(size=_ROWS) > np.median(matrix[:, 0])).astype(float)
     parameters = {"objective": "binary:logistic", "max_depth": _DEPTH, "nthread": 1}
     booster = xgboost.train(parameters, xgboost.DMatrix(matrix, label=label), _TREES)
     content = PackageContent(
@@ -94,8 +92,8 @@ def write_model(folder: Path, plan: ServicePlan) -> Package:
     return write_package(folder, content)
 
 
-def _random_values(random: np.random.Generator, dtype: str) -> list[object]:
-    numbers = random.gamma(2.0, 10.0, _ROWS)
+def _random_values(rng: np.random.Generator, dtype: str) -> list[object]:
+    numbers = rng.gamma(2.0, 10.0, _ROWS)
     if dtype == "str":
         return [f"name-{int(number)}" for number in numbers]
     if dtype == "bool":

@@ -31,11 +31,11 @@ def encoders() -> dict[str, Encode]:
 
     schema = parse_schema(_SCHEMA)
 
-    def avro(row: dict[str, Any]) -> bytes:
+    def encode_avro(row: dict[str, Any]) -> bytes:
         schemaless_writer(buffer := BytesIO(), schema, row)
         return _SCHEMA_ID_HEADER + buffer.getvalue()
 
-    return {"json": orjson.dumps, "avro": avro}
+    return {"json": orjson.dumps, "avro": encode_avro}
 
 
 class PaymentsRegistry(Registry):

@@ -48,13 +48,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
     root = platform.home.training / "bench"
     root.mkdir(parents=True, exist_ok=True)
     baselines = ["single-process XGBoost with the same files, rounds and threads"]
-    with tempfile.TemporaryDirectory(dir=root) as scratch:
-        folder = Path(scratch)
-        job, runs = _create_job(folder, rows), folder / "runs"
-        ray_timing, plain_timing = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
+    with tempfile.TemporaryDirectory(dir=root) as temp_dir:
+        folder = Path(temp_dir)
+        job, runs_dir = _create_job(folder, rows), folder / "runs"
+        ray_timing, plain_timing = _time_fit(RayTrainer(runs_dir), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
-        two_cores = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
-        two_workers = _time_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
+        two_core_timing = _time_fit(
+            RayTrainer(runs_dir, cpus=2), replace(job, name="both", threads=2)
+        )
+        two_worker_timing = _time_fit(RayTrainer(runs_dir, workers=2), replace(job, name="two"))
         values = {
             "overhead_s": round(ray_timing.seconds - plain_timing.seconds, 3),
             "ray_s": round(ray_timing.seconds, 3),
@@ -62,11 +64,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "round_ms": round(1_000 * ray_timing.round_seconds, 3),
             "plain_round_ms": round(1_000 * plain_timing.round_seconds, 3),
             "rounds": job.rounds,
-            "two_workers_s": round(two_workers.seconds, 3),
+            "two_workers_s": round(two_worker_timing.seconds, 3),
         }
         ratios = {
             "round_time_vs_plain_xgboost": ray_timing.round_seconds / plain_timing.round_seconds,
-            "two_workers_vs_one": two_workers.round_seconds / two_cores.round_seconds,
+            "two_workers_vs_one": two_worker_timing.round_seconds / two_core_timing.round_seconds,
         }
         if not is_missing("torch"):
             speed, plain_speed = compare_network(job)
@@ -75,10 +77,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
             baselines.append("a plain PyTorch training loop")
         if not is_missing("optuna"):
             job = _create_job(folder, min(rows, SEARCH_ROWS))
-            search = compare_search(job, folder / "search")
-            slow = compare_slow_search(job, folder / "slow")
-            values |= search | slow
-            for kind, seconds in (("search", search), ("slow_search", slow)):
+            search_timings = compare_search(job, folder / "search")
+            slow_search_timings = compare_slow_search(job, folder / "slow")
+            values |= search_timings | slow_search_timings
+            for kind, seconds in (("search", search_timings), ("slow_search", slow_search_timings)):
                 ratio = seconds[f"{kind}_s"] / seconds[f"plain_{kind}_s"]
                 ratios[f"{kind}_time_vs_plain_optuna"] = ratio
             baselines.append("Optuna in a plain loop")
@@ -94,11 +96,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def _create_job(folder: Path, rows: int) -> TrainingJob:
     """Creates a binary classification training job with synthetic data."""
-    random = np.random.default_rng(SEED)
+    rng = np.random.default_rng(SEED)
     paths = {}
     for name, size in (("train", rows), ("validate", rows // 5)):
-        matrix = random.normal(size=(size, _COLUMNS)).astype(np.float32)
-        score = matrix[:, 0] + matrix[:, 1] * matrix[:, 2] + random.normal(size=size)
+        matrix = rng.normal(size=(size, _COLUMNS)).astype(np.float32)
+        score = matrix[:, 0] + matrix[:, 1] * matrix[:, 2] + rng.normal(size=size)
         split = Split(pa.table({}), matrix, (score > 0).astype(np.float64))
         paths[name] = write_split(folder / f"{name}.parquet", split)
     return TrainingJob(
@@ -147,8 +149,8 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
             raise Unavailable(
                 "too few checkpoints were reported to time a round", "Use a larger --size."
             )
-        (first, before), (last, after) = self._finished[0], self._finished[-1]
-        return _Duration(seconds, (last - first) / (after - before))
+        (first_time, first_round), (last_time, last_round) = self._finished[0], self._finished[-1]
+        return _Duration(seconds, (last_time - first_time) / (last_round - first_round))
 
 
 def _time_fit(trainer: Trainer, job: TrainingJob) -> _Duration:

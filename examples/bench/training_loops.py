@@ -41,11 +41,11 @@ def compare_network(job: TrainingJob) -> tuple[int, int]:
     _train_plain_network(replace(job, rounds=1))  # warm up: PyTorch loads many modules lazily
     tondo_rate = plain_rate = 0.0
     for _ in range(_REPEATS):
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         TorchTrainer().fit(job, silent)
         fit_end = time.perf_counter()
         _train_plain_network(job)
-        tondo_rate = max(tondo_rate, rows / (fit_end - started))
+        tondo_rate = max(tondo_rate, rows / (fit_end - start_time))
         plain_rate = max(plain_rate, rows / (time.perf_counter() - fit_end))
     return round(tondo_rate), round(plain_rate)
 
@@ -87,13 +87,13 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
 
     job = replace(job, rounds=_ROUNDS)
     ports = Ports(LocalTrainer(), SystemClock(), silent)
-    started = time.perf_counter()
+    start_time = time.perf_counter()
     search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
     search_end = time.perf_counter()
     _run_plain_search(job)
     plain_s = time.perf_counter() - search_end
     return {
-        "search_s": round(search_end - started, 3),
+        "search_s": round(search_end - start_time, 3),
         "plain_search_s": round(plain_s, 3),
         "trials": _TRIALS,
     }
@@ -115,10 +115,10 @@ def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
     job = replace(job, rounds=_ROUNDS)
     workers = Workers(PlacementGroupFactory([{"CPU": 1}]))
     ports = Ports(_SlowTrainer(), SystemClock(), silent, lambda seconds: workers)
-    started = time.perf_counter()
+    start_time = time.perf_counter()
     search(SearchPlan(read_space(_RANGES)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
     return {
-        "slow_search_s": round(time.perf_counter() - started, 3),
+        "slow_search_s": round(time.perf_counter() - start_time, 3),
         "plain_slow_search_s": _SLOW_TRIALS * _SLOW_S,
     }
 

@@ -59,7 +59,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)
         _write_input(folder, events)
-        joined, online = in_new_process(_join, folder), in_new_process(_materialize, folder)
+        join_usage, materialize_usage = (
+            in_new_process(_join, folder),
+            in_new_process(_materialize, folder),
+        )
     return report(
         "wide",
         seed=SEED,
@@ -67,20 +70,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "events": events,
             "features": len(VIEW.features),
-            "join_seconds": round(joined.seconds, 3),
-            "online_seconds": round(online.seconds, 3),
-            "online_peak_memory_bytes": online.peak_memory_bytes,
+            "join_seconds": round(join_usage.seconds, 3),
+            "online_seconds": round(materialize_usage.seconds, 3),
+            "online_peak_memory_bytes": materialize_usage.peak_memory_bytes,
         },
-        ratios={"online_time_vs_join": online.seconds / joined.seconds},
+        ratios={"online_time_vs_join": materialize_usage.seconds / join_usage.seconds},
         packages=("numpy", "pyarrow", "lmdb"),
     )
 
 
 def _write_input(folder: Path, events: int) -> None:
-    random = np.random.default_rng(SEED)
-    times = pa.array(random.integers(0, _END, events), pa.timestamp("us", tz="UTC"))
-    spine = {"k": random.integers(0, events // _EVENTS_PER_ENTITY, events), "t": times}
-    values = {name: random.normal(size=events) for name in _COLUMNS}
+    rng = np.random.default_rng(SEED)
+    times = pa.array(rng.integers(0, _END, events), pa.timestamp("us", tz="UTC"))
+    spine = {"k": rng.integers(0, events // _EVENTS_PER_ENTITY, events), "t": times}
+    values = {name: rng.normal(size=events) for name in _COLUMNS}
     pq.write_table(pa.table(spine), folder / "spine.parquet")
     pq.write_table(pa.table(spine | values), folder / "events.parquet")
     ingest(IcebergLake(folder / "lake"), SOURCE, [folder / "events.parquet"])
@@ -88,8 +91,8 @@ def _write_input(folder: Path, events: int) -> None:
 
 def _join(folder: Path) -> ResourceUsage:
     plan, lake = resolve(Library.from_definitions([VIEW]), "wide:*"), IcebergLake(folder / "lake")
-    spine, out = folder / "spine.parquet", folder / "joined.parquet"
-    return measure(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+    spine, output_path = folder / "spine.parquet", folder / "joined.parquet"
+    return measure(lambda: join_local(plan, lake, spine, output_path, time_column="t"))[1]
 
 
 def _materialize(folder: Path) -> ResourceUsage:

@@ -45,10 +45,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     count = resolve_size(size, COUNT, 1_000)
     with TemporaryDirectory(prefix="tondo-bench-") as folder:
         events = _measure_event_writes(_create_installation(platform, Path(folder) / "home"), count)
-        unbatched = _measure_event_writes(
+        unbatched_cost = _measure_event_writes(
             _create_installation(platform, Path(folder) / "alone"), count // BATCH_SIZE, 1
         )
-        predictions = _measure_prediction_writes(Path(folder), count)
+        prediction_cost = _measure_prediction_writes(Path(folder), count)
     return report(
         "writers",
         seed=SEED,
@@ -56,13 +56,13 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "events": count,
             "event_cpu_us": round(events.cpu_us, 2),
-            "event_alone_cpu_us": round(unbatched.cpu_us, 1),
+            "event_alone_cpu_us": round(unbatched_cost.cpu_us, 1),
             "event_bytes": round(events.bytes),
             "predictions": count,
-            "prediction_cpu_us": round(predictions.cpu_us, 2),
-            "prediction_bytes": round(predictions.bytes),
+            "prediction_cpu_us": round(prediction_cost.cpu_us, 2),
+            "prediction_bytes": round(prediction_cost.bytes),
         },
-        ratios={"event_cpu_vs_alone": events.cpu_us / unbatched.cpu_us},
+        ratios={"event_cpu_vs_alone": events.cpu_us / unbatched_cost.cpu_us},
         packages=("pyarrow", "pyiceberg"),
     )
 
@@ -82,12 +82,14 @@ def _measure_event_writes(
 ) -> WriteCost:
     payments = Payments(SystemClock(), BATCH_SIZE).rows(count)
     rows = [row | {"at": format_time(row["at"])} for row in payments]
-    bodies = [orjson.dumps(rows[at : at + batch_size]) for at in range(0, count, batch_size)]
+    bodies = [
+        orjson.dumps(rows[start : start + batch_size]) for start in range(0, count, batch_size)
+    ]
     intake = EventIntake(platform)
     intake.push(SOURCE.name, bodies[0], lines=False)
-    cost = measure(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
+    usage = measure(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
     size = sum(file.stat().st_size for file in platform.home.log.rglob("*") if file.is_file())
-    return WriteCost(1e6 * cost.cpu_s / count, size / (count + batch_size))
+    return WriteCost(1e6 * usage.cpu_s / count, size / (count + batch_size))
 
 
 def _measure_prediction_writes(folder: Path, count: int) -> WriteCost:
@@ -106,6 +108,6 @@ def _measure_prediction_writes(folder: Path, count: int) -> WriteCost:
     lake = folder / "lake"
     lake.mkdir()
     table = LakePredictions(IcebergLake(lake, SystemClock()))
-    cost = measure(SpoolCommitter(spool, table).commit)[1]
+    usage = measure(SpoolCommitter(spool, table).commit)[1]
     size = sum(file.stat().st_size for file in lake.rglob("*.parquet"))
-    return WriteCost(1e6 * cost.cpu_s / count, size / count)
+    return WriteCost(1e6 * usage.cpu_s / count, size / count)

@@ -35,53 +35,58 @@ class CacheUsage(Result):
     @property
     def lines(self) -> tuple[str, ...]:
         """Report lines showing the hits per cache tier in each round."""
-        rounds = (
+        round_lines = (
             f"{round_name}: {', '.join(f'{tier} {count:,}' for tier, count in tiers.items())}"
             for round_name, tiers in self.tiers.items()
         )
-        return (*rounds, *(f"{cache} never answered" for cache in self.idle))
+        return (*round_lines, *(f"{cache} never answered" for cache in self.idle))
 
 
-def has_shared_cache(stage: DemoContext) -> bool:
+def has_shared_cache(context: DemoContext) -> bool:
     """Returns whether a shared cache (Redis or cache actors) is configured."""
-    online = stage.platform.settings.online
-    return bool(online.cache_redis_url or online.cache_actors)
+    online_settings = context.platform.settings.online
+    return bool(online_settings.cache_redis_url or online_settings.cache_actors)
 
 
-def exercise_caches(stage: DemoContext, period: Period) -> CacheUsage:
+def exercise_caches(context: DemoContext, period: Period) -> CacheUsage:
     """Sends the same requests in several rounds and counts the hits in each cache tier."""
-    online, redis = stage.platform.settings.online, stage.platform.shared_cache()
-    bodies, end = first_requests(stage, period, _REQUESTS, period.end), period.end
-    with open_client(stage.platform) as client:
-        tiers = {
+    online_settings, redis = context.platform.settings.online, context.platform.shared_cache()
+    bodies, end = first_requests(context, period, _REQUESTS, period.end), period.end
+    with open_client(context.platform) as client:
+        hits_by_round = {
             "first": _count_tier_hits(client, bodies, end),
             "again": _count_tier_hits(client, bodies, end),
             "two minutes later": _count_tier_hits(client, bodies, end + 2 * MINUTE),
         }
         if redis is not None:
             redis.clear()
-            tiers["after four, with an empty Redis"] = _count_tier_hits(
+            hits_by_round["after four, with an empty Redis"] = _count_tier_hits(
                 client, bodies, end + 4 * MINUTE
             )
-    caches = {"L1": online.cache_s, "L2": redis, "cache actor": online.cache_actors}
-    used_tiers = {tier for counts in tiers.values() for tier in counts}
+    caches = {
+        "L1": online_settings.cache_s,
+        "L2": redis,
+        "cache actor": online_settings.cache_actors,
+    }
+    used_tiers = {tier for counts in hits_by_round.values() for tier in counts}
     return CacheUsage(
-        tiers, [name for name, is_on in caches.items() if is_on and name not in used_tiers]
+        hits_by_round,
+        [name for name, is_enabled in caches.items() if is_enabled and name not in used_tiers],
     )
 
 
-def _count_tier_hits(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:
-    """Sends the requests as of ``at`` (UTC µs) and counts the features served by each tier."""
-    tiers = Counter[str]()
+def _count_tier_hits(client: httpx.Client, bodies: Sequence[Body], as_of: int) -> dict[str, int]:
+    """Sends the requests as of ``as_of`` (UTC µs) and counts the features served by each tier."""
+    hit_counts = Counter[str]()
     for body in bodies:
         response = client.post(
             f"/v1/models/{FAMILY}/predict",
             params={"explain": "1"},
-            json={**body, "at": format_time(at)},
+            json={**body, "at": format_time(as_of)},
         )
         if response.status_code != 200:
-            tiers[_FAILED] += 1
+            hit_counts[_FAILED] += 1
             continue
         (features,) = response.json()["provenance"]
-        tiers.update(feature["tier"] for feature in features.values() if feature["tier"])
-    return dict(tiers)
+        hit_counts.update(feature["tier"] for feature in features.values() if feature["tier"])
+    return dict(hit_counts)

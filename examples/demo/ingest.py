@@ -33,8 +33,10 @@ class ApplyStepResult(Result):
     @property
     def lines(self) -> tuple[str, ...]:
         """A report line with the total and changed resource counts."""
-        changes = f"{self.changed} new or changed" if self.changed else "all up to date"
-        return (f"{self.resources} definitions and resources in examples/flights: {changes}",)
+        change_summary = f"{self.changed} new or changed" if self.changed else "all up to date"
+        return (
+            f"{self.resources} definitions and resources in examples/flights: {change_summary}",
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,27 +57,29 @@ class IngestStepResult(Result):
         """Report lines with the added, total and rejected row counts."""
         tables = ", ".join(f"{name} {count:,}" for name, count in self.rows.items())
         new_rows = sum(self.added.values())
-        added = f"{new_rows:,} rows added" if new_rows else "the files were already ingested"
-        rejected = [f"{self.rejected:,} rows were rejected"] if self.rejected else []
-        return (added, tables, *rejected)
+        added_summary = (
+            f"{new_rows:,} rows added" if new_rows else "the files were already ingested"
+        )
+        rejection_lines = [f"{self.rejected:,} rows were rejected"] if self.rejected else []
+        return (added_summary, tables, *rejection_lines)
 
 
-def apply_definitions(stage: DemoContext) -> ApplyStepResult:
+def apply_definitions(context: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
     project = load_path(PROJECT)
     arguments = apply_arguments(project.resources, [project.project])
-    with control(stage.platform, "tondo demo") as commands:
-        changes = commands.ask("apply", {**arguments, "actor": whoami()})["changes"]
-    changed = [change for change in changes if change["action"] != "unchanged"]
-    return ApplyStepResult(len(project.resources), len(changed))
+    with control(context.platform, "tondo demo") as control_client:
+        changes = control_client.ask("apply", {**arguments, "actor": whoami()})["changes"]
+    changed_resources = [change for change in changes if change["action"] != "unchanged"]
+    return ApplyStepResult(len(project.resources), len(changed_resources))
 
 
-def fill_lake(stage: DemoContext) -> IngestStepResult:
+def fill_lake(context: DemoContext) -> IngestStepResult:
     """Writes the example's files and ingests them, one snapshot per table."""
-    stage.advance("preparing the 2013 flight data", 0, 0)
-    files = write_sources(stage.sources)
-    lake, library = stage.platform.lake(), stage.platform.library()
-    reports = {name: _ingest(stage, name, files[name]) for name in SOURCES}
+    context.advance("preparing the 2013 flight data", 0, 0)
+    files = write_sources(context.sources)
+    lake, library = context.platform.lake(), context.platform.library()
+    reports = {name: _ingest(context, name, files[name]) for name in SOURCES}
     return IngestStepResult(
         rows={name: lake.describe(library.source(name).table).rows for name in SOURCES},
         added={name: report.rows for name, report in reports.items()},
@@ -83,13 +87,13 @@ def fill_lake(stage: DemoContext) -> IngestStepResult:
     )
 
 
-def _ingest(stage: DemoContext, name: str, file: Path) -> IngestReport:
-    platform = stage.platform
+def _ingest(context: DemoContext, name: str, file: Path) -> IngestReport:
+    platform = context.platform
     return ingest_files(
         platform,
         platform.library().source(name),
         [file],
         clock=platform.clock,
-        progress=stage.advance,
+        progress=context.advance,
         future_tolerance=platform.settings.lake.future_tolerance_s * SECOND,
     )

@@ -42,7 +42,7 @@ class TrainStepResult(Result):
     @property
     def held(self) -> bool:
         """Whether the features beat both baselines."""
-        return all(self.auc[name] > self.auc[base] for name, (base, _) in BASELINES.items())
+        return all(self.auc[name] > self.auc[baseline] for name, (baseline, _) in BASELINES.items())
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -75,23 +75,23 @@ class CompareStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """A report line with both training times and the Ray Train overhead."""
         overhead = self.ray_seconds - self.plain_seconds
-        goal = "within" if overhead <= _OVERHEAD_GOAL_S else "beyond"
+        verdict = "within" if overhead <= _OVERHEAD_GOAL_S else "beyond"
         return (
             f"XGBoost on Ray Train {self.ray_seconds:.1f} s, plain {self.plain_seconds:.1f} s: "
-            f"{overhead:+.1f} s, {goal} the {_OVERHEAD_GOAL_S:.0f} s target",
+            f"{overhead:+.1f} s, {verdict} the {_OVERHEAD_GOAL_S:.0f} s target",
         )
 
 
-def train_model(stage: DemoContext) -> TrainStepResult:
+def train_model(context: DemoContext) -> TrainStepResult:
     """Trains the model as a Ray job. The first version to pass its gates becomes the champion.
 
     The prepare step always reruns, because the XGBoost comparison reads this run's data files.
     """
-    promote = stage.champion() is None
+    should_promote = context.champion() is None
     request = RunRequest(
-        FAMILY, {}, project=PROJECT, promote=promote, why="tondo demo", first="prepare"
+        FAMILY, {}, project=PROJECT, promote=should_promote, why="tondo demo", first="prepare"
     )
-    return parse_training_result(submit(stage.platform, request, stage.advance))
+    return parse_training_result(submit(context.platform, request, context.advance))
 
 
 def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
@@ -110,21 +110,21 @@ def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
     )
 
 
-def compare(stage: DemoContext, version: TrainStepResult) -> CompareStepResult:
+def compare(context: DemoContext, train_result: TrainStepResult) -> CompareStepResult:
     """Trains on the same files with plain XGBoost, including the time to read them."""
-    stage.advance("training the plain XGBoost baseline", 0, 0)
+    context.advance("training the plain XGBoost baseline", 0, 0)
     model = load_model(find_model(FAMILY, [PROJECT]))
-    data = stage.platform.home.training / version.run / "data"
+    data = context.platform.home.training / train_result.run / "data"
     fixed_parameters = {"nthread": model.resources.cpus, "seed": model.seed, "eval_metric": "auc"}
-    started = time.perf_counter()
+    start_time = time.perf_counter()
     matrices = read_matrices(
         data / "train.parquet", data / "validate.parquet", model.resources.cpus
     )
     parameters = {"objective": model.objective, **model.parameters, **fixed_parameters}
     booster = fit(matrices, parameters, model.rounds, model.early_stopping)
     return CompareStepResult(
-        ray_seconds=version.training_seconds,
-        plain_seconds=time.perf_counter() - started,
+        ray_seconds=train_result.training_seconds,
+        plain_seconds=time.perf_counter() - start_time,
         rounds=booster.best_iteration + 1,
         auc=float(booster.best_score),
     )

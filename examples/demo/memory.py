@@ -24,27 +24,27 @@ class PeakMemory:
 @contextmanager
 def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[PeakMemory]:
     """Samples total memory usage in a background thread and yields the running peak."""
-    peak, stop = PeakMemory(), threading.Event()
+    peak, stop_event = PeakMemory(), threading.Event()
 
-    def watch() -> None:
+    def sample_memory() -> None:
         is_stopped = False
         while not is_stopped:
             peak.bytes = max(peak.bytes, total_memory(cluster_file))
-            is_stopped = stop.wait(interval_s)
+            is_stopped = stop_event.wait(interval_s)
 
-    thread = threading.Thread(target=watch, name="tondo:memory", daemon=True)
+    thread = threading.Thread(target=sample_memory, name="tondo:memory", daemon=True)
     thread.start()
     try:
         yield peak
     finally:
-        stop.set()
+        stop_event.set()
         thread.join()
 
 
 def total_memory(cluster_file: Path) -> int:
     """Returns the total memory (bytes) of this process, its children and the cluster."""
-    current = psutil.Process()
-    processes = {current, *current.children(recursive=True)}
+    current_process = psutil.Process()
+    processes = {current_process, *current_process.children(recursive=True)}
     try:
         cluster = read_cluster(cluster_file)
     except OSError:

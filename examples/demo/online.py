@@ -94,37 +94,37 @@ def materialize(stage: DemoContext) -> MaterializeStepResult:
     )
 
 
-def serve(stage: DemoContext, up_since: float, period: Period) -> ServeStepResult:
+def serve(context: DemoContext, up_started_at: float, period: Period) -> ServeStepResult:
     """Waits until the champion is served, and requests one prediction.
 
-    ``up_since`` is the ``time.monotonic()`` value when ``tondo up`` started.
+    ``up_started_at`` is the ``time.monotonic()`` value when ``tondo up`` started.
     """
-    started = time.monotonic()
-    response, steady_s = first_prediction(stage, period)
+    start_time = time.monotonic()
+    response, serving_since = first_prediction(context, period)
     finished_at = time.monotonic()
     return ServeStepResult(
         version=response.version,
         prediction=response.prediction,
         level=response.level,
         problem=response.problem,
-        steady_s=steady_s - started,
-        since_up_s=finished_at - up_since,
+        steady_s=serving_since - start_time,
+        since_up_s=finished_at - up_started_at,
     )
 
 
-def first_prediction(stage: DemoContext, period: Period) -> tuple[TimedResponse, float]:
+def first_prediction(context: DemoContext, period: Period) -> tuple[TimedResponse, float]:
     """Returns the champion's first prediction and the monotonic time when serving started."""
-    (request,) = first_requests(stage, period, 1, period.start)
-    wait_until_served(stage)
+    (request,) = first_requests(context, period, 1, period.start)
+    wait_until_served(context)
     serving_since = time.monotonic()
-    with open_model(stage.platform, FAMILY) as predict:
+    with open_model(context.platform, FAMILY) as predict:
         return predict(request), serving_since
 
 
-def wait_until_served(stage: DemoContext) -> int:
+def wait_until_served(context: DemoContext) -> int:
     """Waits for the champion to be fully rolled out and returns its version number."""
-    stage.advance("waiting for the deployment", 0, 0)
-    champion = stage.champion()
+    context.advance("waiting for the deployment", 0, 0)
+    champion = context.champion()
     if champion is None:
         raise Unavailable(
             f"model family {FAMILY} has no champion", "Check the training run's report."
@@ -132,13 +132,17 @@ def wait_until_served(stage: DemoContext) -> int:
 
     deadline = time.monotonic() + _DEPLOY_TIMEOUT_S
     while True:
-        with stage.platform.catalog() as catalog:
+        with context.platform.catalog() as catalog:
             deployment = catalog.get("Deployment", DEPLOYMENT)
         if is_serving(deployment, champion):
             return champion
         if time.monotonic() > deadline:
-            ready = deployment.status.condition("Ready")
-            message = f": {ready.message}" if ready and ready.message else ""
+            ready_condition = deployment.status.condition("Ready")
+            message = (
+                f": {ready_condition.message}"
+                if ready_condition and ready_condition.message
+                else ""
+            )
             phase, address = deployment.status.phase or "Pending", deployment.resource.address
             raise Unavailable(
                 f"{address} is still {phase} after {_DEPLOY_TIMEOUT_S:g} s{message}",
@@ -150,9 +154,9 @@ def wait_until_served(stage: DemoContext) -> int:
 def is_serving(deployment: StoredResource, version: int) -> bool:
     """Returns whether the deployment is in the Steady phase and serving ``version``."""
     status = deployment.status
-    serving: Mapping[str, Any] = status.detail.get("serving") or {}
+    serving_detail: Mapping[str, Any] = status.detail.get("serving") or {}
     return (
         status.phase == "Steady"
         and status.observed_generation >= deployment.generation
-        and serving.get("version") == version
+        and serving_detail.get("version") == version
     )

@@ -11,12 +11,12 @@ import xgboost
 from tondo.training.dataset import read_split
 
 
-def read_matrices(train: Path, validate: Path, threads: int) -> tuple[Any, Any]:
+def read_matrices(train_path: Path, validation_path: Path, threads: int) -> tuple[Any, Any]:
     """Loads the training and validation files as XGBoost matrices."""
-    matrix, label = read_split(train)
-    quantiles = xgboost.QuantileDMatrix(matrix, label=label, nthread=threads)
-    matrix, label = read_split(validate)
-    return quantiles, xgboost.DMatrix(matrix, label=label, nthread=threads)
+    matrix, label = read_split(train_path)
+    train_matrix = xgboost.QuantileDMatrix(matrix, label=label, nthread=threads)
+    matrix, label = read_split(validation_path)
+    return train_matrix, xgboost.DMatrix(matrix, label=label, nthread=threads)
 
 
 def fit(
@@ -27,12 +27,12 @@ def fit(
     callbacks: Sequence[Any] = (),
 ) -> Any:
     """Trains a booster on (training, validation) matrices, with optional early stopping."""
-    train, validate = matrices
+    train_matrix, validation_matrix = matrices
     return xgboost.train(
         {**parameters, "tree_method": "hist"},
-        train,
+        train_matrix,
         num_boost_round=rounds,
-        evals=[(validate, "validate")],
+        evals=[(validation_matrix, "validate")],
         early_stopping_rounds=early_stopping or None,
         callbacks=list(callbacks),
         verbose_eval=False,

@@ -150,83 +150,98 @@ class ModelSlots:
 
     def _next_slots(self, models: Sequence[DesiredModel]) -> dict[str, _Slot]:
         self._prune_cache(self._slots, models)
-        by_tier = sorted(models, key=lambda model: model.tier)
-        slots = {m.name: self._advance_slot(self._slots.get(m.name, _Slot()), m) for m in by_tier}
+        models_by_tier = sorted(models, key=lambda model: model.tier)
+        slots = {
+            m.name: self._advance_slot(self._slots.get(m.name, _Slot()), m) for m in models_by_tier
+        }
         return {model.name: slots[model.name] for model in models}
 
-    def _advance_slot(self, slot: _Slot, desired: DesiredModel) -> _Slot:
-        if not self._place.has(desired.name, desired.tier):
-            return _Slot(desired)
+    def _advance_slot(self, slot: _Slot, desired_model: DesiredModel) -> _Slot:
+        if not self._place.has(desired_model.name, desired_model.tier):
+            return _Slot(desired_model)
         old_version = slot.current
-        is_same = old_version is not None and old_version.key == desired.key
+        is_same_version = old_version is not None and old_version.key == desired_model.key
         # A model that has moved to tier 1 must be loaded before the first request for it.
-        if is_same and (desired.tier != PINNED_TIER or self._cache.peek(desired.key) is not None):
-            return _Slot(desired, slot.previous)
-        is_optional = desired.tier != PINNED_TIER and desired.arm in (CURRENT, SHADOW)
-        if old_version is None and is_optional and not self._cache.fits(desired):
-            self._foresee(desired)
-            return _Slot(desired)
+        if is_same_version and (
+            desired_model.tier != PINNED_TIER or self._cache.peek(desired_model.key) is not None
+        ):
+            return _Slot(desired_model, slot.previous)
+        is_optional = desired_model.tier != PINNED_TIER and desired_model.arm in (CURRENT, SHADOW)
+        if old_version is None and is_optional and not self._cache.fits(desired_model):
+            self._foresee(desired_model)
+            return _Slot(desired_model)
         try:
-            self._cache.load(desired).result()
+            self._cache.load(desired_model).result()
         except Exception as error:
-            _log.error("model refused", exc_info=error, extra={"model": desired.name})
+            _log.error("model refused", exc_info=error, extra={"model": desired_model.name})
             return replace(slot, reason=format_error_reason(error), transient=is_transient(error))
-        return _Slot(desired, slot.previous if is_same else old_version)
+        return _Slot(desired_model, slot.previous if is_same_version else old_version)
 
     def _prune_cache(
-        self, slots: Mapping[str, _Slot], incoming: Sequence[DesiredModel] = ()
+        self, slots: Mapping[str, _Slot], incoming_models: Sequence[DesiredModel] = ()
     ) -> None:
         """Evicts unneeded models, and pins tier 1 models and versions in a traffic split."""
-        current = [slot.current for slot in slots.values() if slot.current is not None]
-        previous = [slot.previous for slot in slots.values() if slot.previous is not None]
-        local = [
-            model for model in (*current, *incoming) if self._place.has(model.name, model.tier)
+        current_models = [slot.current for slot in slots.values() if slot.current is not None]
+        previous_models = [slot.previous for slot in slots.values() if slot.previous is not None]
+        local_models = [
+            model
+            for model in (*current_models, *incoming_models)
+            if self._place.has(model.name, model.tier)
         ]
-        split_models = {model_of(m.name) for m in local if m.arm not in (CURRENT, SHADOW)}
-        pinned = {m.key for m in local if m.tier == PINNED_TIER or model_of(m.name) in split_models}
-        self._cache.keep({model.key for model in (*current, *previous, *incoming)}, pinned)
-
-    def _build_state(self, slots: Mapping[str, _Slot], desired: DesiredState) -> Loaded:
-        models = {name: slot.current for name, slot in slots.items() if slot.current is not None}
-        in_memory = (self._cache.peek(model.key) for model in models.values())
-        services = {
-            m.plan.service: OnlineFeatures(m.plan, m.reader) for m in in_memory if m is not None
+        split_models = {model_of(m.name) for m in local_models if m.arm not in (CURRENT, SHADOW)}
+        pinned_keys = {
+            m.key for m in local_models if m.tier == PINNED_TIER or model_of(m.name) in split_models
         }
-        for data in desired.services:
+        self._cache.keep(
+            {model.key for model in (*current_models, *previous_models, *incoming_models)},
+            pinned_keys,
+        )
+
+    def _build_state(self, slots: Mapping[str, _Slot], desired_state: DesiredState) -> Loaded:
+        models = {name: slot.current for name, slot in slots.items() if slot.current is not None}
+        cached_models = (self._cache.peek(model.key) for model in models.values())
+        services = {
+            m.plan.service: OnlineFeatures(m.plan, m.reader) for m in cached_models if m is not None
+        }
+        for data in desired_state.services:
             service = self._load_service(data)
             # The current definition replaces that of a model which happens to be in memory.
             services[service.plan.service] = service
-        current = {model.name for model in desired.models if model.arm == CURRENT}
-        failed_models = frozenset(current - models.keys())
-        return Loaded(models, services, failed_models, self._build_trials(desired.splits, models))
+        current_names = {model.name for model in desired_state.models if model.arm == CURRENT}
+        failed_models = frozenset(current_names - models.keys())
+        return Loaded(
+            models, services, failed_models, self._build_trials(desired_state.splits, models)
+        )
 
     def _build_trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
         """Returns a trial for each split, reusing the trials of unchanged splits."""
         trials = self._predictor.loaded.trials
-        unchanged = {name: trial for name, trial in trials.items() if trial.split in splits}
+        unchanged_trials = {name: trial for name, trial in trials.items() if trial.split in splits}
         self._shadows.count = max(sum(split.shadowed for split in splits), 1)
         now, load = self._predictor.clock.now(), self._cache.load
         return {
-            split.model: unchanged.get(split.model) or Trial(split, self._shadows, load, now)
+            split.model: unchanged_trials.get(split.model) or Trial(split, self._shadows, load, now)
             for split in splits
             if split.model in models
         }
 
-    def _status(self, desired: DesiredModel, slot: _Slot) -> SlotStatus:
-        current, previous = slot.current, slot.previous
-        failure = None if current is None else self._cache.failure(current.key)
-        model = None if current is None else self._cache.peek(current.key)
+    def _status(self, desired_model: DesiredModel, slot: _Slot) -> SlotStatus:
+        current_model, previous_model = slot.current, slot.previous
+        failure = None if current_model is None else self._cache.failure(current_model.key)
+        model = None if current_model is None else self._cache.peek(current_model.key)
         warning = "" if model is None else model.trouble()
         return SlotStatus(
-            name=desired.name,
-            wanted=desired.version,
-            serving=current.version if current else None,
-            digest=current.digest if current else "",
-            previous=previous.version if previous else None,
-            ready=current is not None and current.digest == desired.digest and failure is None,
+            name=desired_model.name,
+            wanted=desired_model.version,
+            serving=current_model.version if current_model else None,
+            digest=current_model.digest if current_model else "",
+            previous=previous_model.version if previous_model else None,
+            ready=current_model is not None
+            and current_model.digest == desired_model.digest
+            and failure is None,
             reason=slot.reason or warning if failure is None else format_error_reason(failure),
             loaded=model is not None,
-            evidence=self._predictor.evidence(desired.name),
+            evidence=self._predictor.evidence(desired_model.name),
             generation=self._desired.generation,
             transient=slot.transient if failure is None else is_transient(failure),
         )

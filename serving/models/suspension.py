@@ -42,17 +42,19 @@ class WatchedModels:
         self._policies = policies
         self._records: dict[str, _ModelHealth] = {}
 
-    def with_policies(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
+    def with_policies(
+        self, policies: Policies, is_unchanged: Callable[[str], bool]
+    ) -> WatchedModels:
         """Returns a copy with new policies that retains the history of unchanged models."""
-        models = WatchedModels(self._clock, policies)
-        models._records = {n: record for n, record in [*self._records.items()] if is_same(n)}
-        return models
+        breaker = WatchedModels(self._clock, policies)
+        breaker._records = {n: health for n, health in [*self._records.items()] if is_unchanged(n)}
+        return breaker
 
     def call(self, name: str, check: Check | None, work: Callable[..., T], *arguments: object) -> T:
         """Calls a model. Raises Unavailable immediately if the model is suspended."""
-        record = self._records.get(name)
-        if record is not None:
-            return self._call_watched(record, check, partial(work, *arguments))
+        health = self._records.get(name)
+        if health is not None:
+            return self._call_watched(health, check, partial(work, *arguments))
         try:
             return work(*arguments)
         except Exception as error:
@@ -65,27 +67,35 @@ class WatchedModels:
         if name not in self._records and latency_us >= self._slow_threshold_us(name):
             self._get_health(name).note(is_bad=True)
 
-    def _call_watched(self, record: _ModelHealth, check: Check | None, work: Callable[[], T]) -> T:
-        name = record.name
-        if record.is_suspended:
-            record.start_check(check or partial(_time_call, work), self._budget_us(name))
+    def _call_watched(
+        self, health: _ModelHealth, check: Check | None, function: Callable[[], T]
+    ) -> T:
+        name = health.name
+        if health.is_suspended:
+            health.start_check(check or partial(_time_call, function), self._budget_us(name))
             raise Unavailable(
-                f"model {name!r} is suspended: {record.reason}",
+                f"model {name!r} is suspended: {health.reason}",
                 "The model is rechecked every second. To see the error, run: tondo logs",
             )
-        late_us, started, is_bad = self._slow_threshold_us(name), perf_counter_ns(), False
+        slow_threshold_us, start_ns, is_bad = (
+            self._slow_threshold_us(name),
+            perf_counter_ns(),
+            False,
+        )
         try:
-            return work()
+            return function()
         except Exception as error:
             is_bad = _is_suspicious(error, check)
             raise
         finally:
-            is_suspect = record.note(is_bad or perf_counter_ns() - started >= late_us * 1_000)
+            is_suspect = health.note(
+                is_bad or perf_counter_ns() - start_ns >= slow_threshold_us * 1_000
+            )
             if is_suspect and check is None:
-                record.suspend("predictions failed repeatedly")
+                health.suspend("predictions failed repeatedly")
             elif is_suspect and check is not None:
-                record.start_check(check, self._budget_us(name))
-            elif record.is_clean:
+                health.start_check(check, self._budget_us(name))
+            elif health.is_clean:
                 self._records.pop(name, None)
 
     def _budget_us(self, name: str) -> int:
@@ -124,9 +134,10 @@ class _ModelHealth:
         The threshold is five consecutive failed or slow calls, or half of the last 32.
         """
         with self._lock:
-            bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32_MASK
+            bad_call_bits = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32_MASK
         return is_bad and (
-            bad & _LAST_5_MASK == _LAST_5_MASK or bad.bit_count() >= _BAD_CALL_THRESHOLD
+            bad_call_bits & _LAST_5_MASK == _LAST_5_MASK
+            or bad_call_bits.bit_count() >= _BAD_CALL_THRESHOLD
         )
 
     def suspend(self, reason: str) -> None:
@@ -179,7 +190,7 @@ def _is_suspicious(error: Exception, check: Check | None) -> bool:
     return not isinstance(error, TondoError)
 
 
-def _time_call(work: Callable[[], object]) -> float:
-    started = perf_counter()
-    work()
-    return perf_counter() - started
+def _time_call(function: Callable[[], object]) -> float:
+    start_time = perf_counter()
+    function()
+    return perf_counter() - start_time

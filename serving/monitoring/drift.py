@@ -70,9 +70,17 @@ class Histogram:
         if other.edges != self.edges:
             raise BadInput("histograms with different edges cannot be merged")
         counts = tuple(a + b for a, b in zip(self.counts, other.counts, strict=True))
-        missing, outside = self.missing + other.missing, self.outside + other.outside
+        missing_count, out_of_range_count = (
+            self.missing + other.missing,
+            self.outside + other.outside,
+        )
         return replace(
-            self, counts=counts, missing=missing, outside=outside, commonest=None, beyond=None
+            self,
+            counts=counts,
+            missing=missing_count,
+            outside=out_of_range_count,
+            commonest=None,
+            beyond=None,
         )
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
@@ -108,11 +116,11 @@ def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, 
 
     No edge equals the largest value, so that no bin of the reference is empty.
     """
-    present = _drop_nan(np.asarray(values, dtype=np.float64))
-    if present.size == 0:
+    non_nan_values = _drop_nan(np.asarray(values, dtype=np.float64))
+    if non_nan_values.size == 0:
         return ()
-    edges = np.unique(np.quantile(present, _DECILES, method="inverted_cdf"))
-    return tuple(edges[edges < present.max()].tolist())
+    edges = np.unique(np.quantile(non_nan_values, _DECILES, method="inverted_cdf"))
+    return tuple(edges[edges < non_nan_values.max()].tolist())
 
 
 def histogram_of(
@@ -120,10 +128,10 @@ def histogram_of(
 ) -> Histogram:
     """Builds a histogram with the given bin edges. ``None`` and NaN count as missing."""
     array = np.asarray(values, dtype=np.float64)
-    present = _drop_nan(array)
-    bins = np.searchsorted(np.asarray(edges), present, side="left")
-    counts = np.bincount(bins, minlength=len(edges) + 1)
-    return Histogram(edges, tuple(counts.tolist()), int(array.size - present.size))
+    non_nan_values = _drop_nan(array)
+    bin_indexes = np.searchsorted(np.asarray(edges), non_nan_values, side="left")
+    counts = np.bincount(bin_indexes, minlength=len(edges) + 1)
+    return Histogram(edges, tuple(counts.tolist()), int(array.size - non_nan_values.size))
 
 
 def _drop_nan(values: NDArray[np.float64]) -> NDArray[np.float64]:
@@ -198,9 +206,9 @@ class FeatureDrift:
     def novelty(self) -> str:
         """A summary such as ``8% beyond the training range``, or "" if below the threshold."""
         if self.outside is not None and self.outside > self.outside_threshold:
-            what = "new categories" if self.has_texts else "beyond the training range"
+            description = "new categories" if self.has_texts else "beyond the training range"
             suffix = " or unseen in training" if self.has_codes else ""
-            text = f"{100 * self.outside:.3g}% {what}{suffix}"
+            text = f"{100 * self.outside:.3g}% {description}{suffix}"
             if self.outside_expected >= _MIN_REPORTED_FRACTION:
                 text += f" ({self.outside_expected:.0%} expected)"
             return text
@@ -256,27 +264,30 @@ def check_segments(
     """
     policy = policy or DriftPolicy()
     pairs = [(segment, name) for segment, histograms in baselines.items() for name in histograms]
-    ready = [(s, n) for s, n in pairs if _has_enough_rows(windows.get(s, {}).get(n), policy)]
+    testable_pairs = [
+        (s, n) for s, n in pairs if _has_enough_rows(windows.get(s, {}).get(n), policy)
+    ]
     # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
-    references = [baselines[segment][name] for segment, name in ready]
-    checks = sum(
-        2 + (each.limits is not None) + each.has_texts + bool(each.codes) for each in references
+    references = [baselines[segment][name] for segment, name in testable_pairs]
+    check_count = sum(
+        2 + (reference.limits is not None) + reference.has_texts + bool(reference.codes)
+        for reference in references
     )
-    alpha = policy.alpha / max(1, checks)
+    alpha = policy.alpha / max(1, check_count)
     features = [
         _compare((name, segment), baselines[segment][name], windows[segment][name], alpha, policy)
-        for segment, name in ready
+        for segment, name in testable_pairs
     ]
     features.sort(key=lambda feature: -feature.psi)
-    skipped = dict.fromkeys(s or n for s, n in pairs if (s, n) not in set(ready))
-    return DriftReport(tuple(features), tuple(skipped))
+    skipped_names = dict.fromkeys(s or n for s, n in pairs if (s, n) not in set(testable_pairs))
+    return DriftReport(tuple(features), tuple(skipped_names))
 
 
 def psi(reference: Histogram, window: Histogram) -> float:
     """Returns the smoothed population stability index of two histograms with equal edges."""
-    bins = len(reference.counts)
-    p_total = reference.present + _SMOOTHING * bins
-    q_total = window.present + _SMOOTHING * bins
+    bin_count = len(reference.counts)
+    p_total = reference.present + _SMOOTHING * bin_count
+    q_total = window.present + _SMOOTHING * bin_count
     return sum(
         _psi_term((p + _SMOOTHING) / p_total, (q + _SMOOTHING) / q_total)
         for p, q in zip(reference.counts, window.counts, strict=True)
@@ -307,12 +318,12 @@ def chi_square_quantile(alpha: float, degrees: int) -> float:
 
 def chi_square_survival(x: float, degrees: int) -> float:
     """Returns P(χ² > x), computed in closed form (Abramowitz and Stegun 26.4.4 and 26.4.5)."""
-    half, odd = x / 2, degrees % 2
-    total = math.erfc(math.sqrt(half)) if odd else 0.0
-    term = math.exp(-half) * (math.sqrt(half) / math.gamma(1.5) if odd else 1.0)
+    half_x, is_odd = x / 2, degrees % 2
+    total = math.erfc(math.sqrt(half_x)) if is_odd else 0.0
+    term = math.exp(-half_x) * (math.sqrt(half_x) / math.gamma(1.5) if is_odd else 1.0)
     for i in range(degrees // 2):
         total += term
-        term *= half / (i + (1.5 if odd else 1.0))
+        term *= half_x / (i + (1.5 if is_odd else 1.0))
     return total
 
 
@@ -323,11 +334,11 @@ def _has_enough_rows(window: Histogram | None, policy: DriftPolicy) -> bool:
 def _compare(
     key: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
-    commonest = window.commonest if reference.has_texts else None
+    top_unknown_count = window.commonest if reference.has_texts else None
     missing_floor = _missing_floor(reference, window, alpha, policy)
     # Rare codes raise the expected share of new values, but not of those past the range.
-    outliers = min(reference.outside, math.ceil(_MAX_OUTLIER_FRACTION * reference.present))
-    range_only = replace(reference, codes=(), outside=outliers)
+    outlier_count = min(reference.outside, math.ceil(_MAX_OUTLIER_FRACTION * reference.present))
+    range_reference = replace(reference, codes=(), outside=outlier_count)
     return FeatureDrift(
         feature=key[0],
         segment=key[1],
@@ -343,8 +354,10 @@ def _compare(
         has_texts=reference.has_texts,
         has_codes=bool(reference.codes),
         beyond=None if window.beyond is None else window.beyond / max(1, window.present),
-        beyond_threshold=_out_of_range_threshold(range_only, window, alpha, policy.outside_floor),
-        commonest=None if commonest is None else commonest / max(1, window.present),
+        beyond_threshold=_out_of_range_threshold(
+            range_reference, window, alpha, policy.outside_floor
+        ),
+        commonest=None if top_unknown_count is None else top_unknown_count / max(1, window.present),
         commonest_threshold=_new_category_threshold(reference, window, alpha, policy.outside_floor),
     )
 
@@ -356,10 +369,12 @@ def _new_category_threshold(
     if not reference.has_texts or not reference.present or not window.present:
         return 1.0
     rows = reference.commonest or 0
-    expected = min(1.0, (rows + 3) / reference.present)
+    expected_rate = min(1.0, (rows + 3) / reference.present)
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
     # At most 1 / expected texts can be that frequent, and they share alpha.
-    return max(_upper_bound(expected, error, alpha * expected), rows / reference.present + floor)
+    return max(
+        _upper_bound(expected_rate, error, alpha * expected_rate), rows / reference.present + floor
+    )
 
 
 def _upper_bound(fraction: float, error: float, alpha: float) -> float:
@@ -379,11 +394,13 @@ def _out_of_range_threshold(
     """
     if not reference.present or not window.present:
         return 1.0
-    expected = min(1.0, (reference.outside + 3) / reference.present)
+    expected_rate = min(1.0, (reference.outside + 3) / reference.present)
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
     if reference.has_texts or reference.codes:  # its estimate counts rare values in pairs
         error *= math.sqrt(2)
-    return max(_upper_bound(expected, error, alpha), reference.outside / reference.present + floor)
+    return max(
+        _upper_bound(expected_rate, error, alpha), reference.outside / reference.present + floor
+    )
 
 
 def _missing_floor(
@@ -397,16 +414,18 @@ def _missing_floor(
     if not reference.present:  # every value is then one that training never had
         return min(policy.missing_floor, policy.outside_floor)
     error = math.sqrt(1 / reference.total + 1 / window.total) / 2
-    expected = min(1.0, (reference.missing + 3) / reference.total)
-    noise_margin = _upper_bound(expected, error, alpha) - _missing_rate(reference)
+    expected_rate = min(1.0, (reference.missing + 3) / reference.total)
+    noise_margin = _upper_bound(expected_rate, error, alpha) - _missing_rate(reference)
     return min(
         policy.missing_floor, max(policy.outside_floor, _missing_rate(reference), noise_margin)
     )
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:
-    pooled = (reference.missing + window.missing) / max(1, reference.total + window.total)
-    error = math.sqrt(pooled * (1 - pooled) * (1 / max(1, reference.total) + 1 / window.total))
+    pooled_rate = (reference.missing + window.missing) / max(1, reference.total + window.total)
+    error = math.sqrt(
+        pooled_rate * (1 - pooled_rate) * (1 / max(1, reference.total) + 1 / window.total)
+    )
     return NormalDist().inv_cdf(1 - alpha / 2) * error
 
 

@@ -67,9 +67,9 @@ class WatchedColumns:
     _steps: tuple[tuple[NDArray[np.intp], Matrix], ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        longest = max((len(edges) for edges in self.edges.values()), default=0)
+        max_edge_count = max((len(edges) for edges in self.edges.values()), default=0)
         steps = []
-        for step in range(longest):
+        for step in range(max_edge_count):
             pairs = [(i, e[step]) for i, e in enumerate(self.edges.values()) if len(e) > step]
             columns, edges = zip(*pairs, strict=True)
             steps.append((np.array(columns, np.intp), np.array(edges, np.float32)))
@@ -109,40 +109,40 @@ def score_name(part: str) -> str:
 
 
 def watched_columns(
-    columns: Sequence[MatrixColumn], baseline: Baseline, answer: Answer
+    columns: Sequence[MatrixColumn], baseline: Baseline, output_spec: Answer
 ) -> WatchedColumns:
     """Returns a model's monitored columns. Derived inputs have no histogram."""
-    outputs = [name for column in columns for name in _feature_names(column)]
-    indexes = {name: index for index, name in enumerate(outputs) if name in baseline.features}
-    inputs = _float32_edges({name: baseline.features[name] for name in indexes})
-    scores = _float32_edges(baseline.scores)
-    codes = (baseline.features[name].codes for name in inputs)
+    feature_names = [name for column in columns for name in _feature_names(column)]
+    indexes = {name: index for index, name in enumerate(feature_names) if name in baseline.features}
+    input_edges = _float32_edges({name: baseline.features[name] for name in indexes})
+    score_edges = _float32_edges(baseline.scores)
+    codes = (baseline.features[name].codes for name in input_edges)
     return WatchedColumns(
-        {**inputs, **{score_name(part): edges for part, edges in scores.items()}},
-        np.array([indexes[name] for name in inputs], np.intp),
-        tuple(scores),
-        answer,
-        tuple(row for row, name in enumerate(inputs) if baseline.features[name].has_texts),
+        {**input_edges, **{score_name(part): edges for part, edges in score_edges.items()}},
+        np.array([indexes[name] for name in input_edges], np.intp),
+        tuple(score_edges),
+        output_spec,
+        tuple(row for row, name in enumerate(input_edges) if baseline.features[name].has_texts),
         tuple((row, row_codes) for row, row_codes in enumerate(codes) if row_codes),
     )
 
 
 def histogram_from_counts(reference: Histogram, row_counts: Sequence[int]) -> Histogram:
     """Converts a row of counts to a histogram with the reference's bins."""
-    bins, missing = len(reference.counts), row_counts[-1]
+    bin_count, missing_count = len(reference.counts), row_counts[-1]
     if reference.limits is None:
-        return replace(reference, counts=tuple(row_counts[:bins]), missing=missing)
-    below, *counts, above = row_counts[: bins + 2]
-    new_codes = sum(row_counts[bins + 2 : -1])
-    counts[0] += below
-    counts[-1] += above + new_codes
+        return replace(reference, counts=tuple(row_counts[:bin_count]), missing=missing_count)
+    underflow_count, *counts, overflow_count = row_counts[: bin_count + 2]
+    new_code_count = sum(row_counts[bin_count + 2 : -1])
+    counts[0] += underflow_count
+    counts[-1] += overflow_count + new_code_count
     return replace(
         reference,
         counts=tuple(counts),
-        missing=missing,
-        outside=below + above + new_codes,
+        missing=missing_count,
+        outside=underflow_count + overflow_count + new_code_count,
         commonest=None,
-        beyond=below + above if reference.codes else None,
+        beyond=underflow_count + overflow_count if reference.codes else None,
     )
 
 
@@ -163,7 +163,7 @@ def _feature_names(column: MatrixColumn) -> list[str]:
     name = column.expr.name if isinstance(column.expr, Col) and not column.tokenizer else ""
     if column.length is None:
         return [name]
-    return [f"{name}[{item}]" for item in range(column.length)]
+    return [f"{name}[{index}]" for index in range(column.length)]
 
 
 def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
@@ -183,8 +183,8 @@ def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
             and _resolves_bins(edges64, edges32)
             and _resolves_range(limits)
         ):
-            for_codes = np.array([np.inf] if bins.codes else [], np.float32)
-            edges_by_name[name] = np.concatenate([limits[:1], edges32, limits[1:], for_codes])
+            new_code_edge = np.array([np.inf] if bins.codes else [], np.float32)
+            edges_by_name[name] = np.concatenate([limits[:1], edges32, limits[1:], new_code_edge])
     return edges_by_name
 
 
@@ -226,27 +226,27 @@ class InputCounts:
 
     def of(self, digest: str, columns: WatchedColumns) -> InputObserver:
         """Returns a callback that records a model's inputs and scores."""
-        pending = _PendingRequests(digest, columns)
-        requests = pending.requests
+        buffer = _PendingRequests(digest, columns)
+        requests = buffer.requests
 
-        def watch(matrix: Matrix, scores: NDArray[np.float64]) -> None:
+        def observe(matrix: Matrix, scores: NDArray[np.float64]) -> None:
             if len(matrix) > _MAX_BUFFERED_ROWS:
                 self._add(digest, columns, matrix, scores)
                 return
             requests.append((matrix, scores))
             # Added after the request, so that a count in another thread cannot miss it.
-            self._waiting.add(pending)
+            self._waiting.add(buffer)
             # Threads may lose an addition, which only delays the count.
             self._bytes += matrix.nbytes + scores.nbytes + _OVERHEAD_BYTES
 
-        return watch
+        return observe
 
     def flush(self) -> None:
         """Counts the buffered requests once enough have accumulated."""
         with self._counting:
-            for pending in [*self._waiting]:
-                while len(pending.requests) >= _BATCH_SIZE:
-                    self._count(pending)
+            for buffer in [*self._waiting]:
+                while len(buffer.requests) >= _BATCH_SIZE:
+                    self._count(buffer)
             if self._bytes >= _FLUSH_BYTES:
                 self._count_all()
 
@@ -260,24 +260,24 @@ class InputCounts:
 
     def _count_all(self) -> None:
         self._bytes = 0
-        for pending in [*self._waiting]:
-            self._waiting.discard(pending)
-            while pending.requests:
-                self._count(pending)
+        for buffer in [*self._waiting]:
+            self._waiting.discard(buffer)
+            while buffer.requests:
+                self._count(buffer)
 
-    def _count(self, pending: _PendingRequests) -> None:
-        count = min(len(pending.requests), _BATCH_SIZE)
-        matrices, outputs = zip(*(pending.requests.popleft() for _ in range(count)), strict=True)
+    def _count(self, buffer: _PendingRequests) -> None:
+        count = min(len(buffer.requests), _BATCH_SIZE)
+        matrices, outputs = zip(*(buffer.requests.popleft() for _ in range(count)), strict=True)
         matrix, scores = np.concatenate(matrices), np.concatenate(outputs)
         self._bytes -= matrix.nbytes + scores.nbytes + count * _OVERHEAD_BYTES
-        self._add(pending.digest, pending.columns, matrix, scores)
+        self._add(buffer.digest, buffer.columns, matrix, scores)
 
     def _add(
         self, digest: str, columns: WatchedColumns, matrix: Matrix, scores: NDArray[np.float64]
     ) -> None:
         for start in range(0, len(matrix), _BATCH_SIZE):
-            part = slice(start, start + _BATCH_SIZE)
-            new_counts = columns.counts(matrix[part], scores[part])
+            row_slice = slice(start, start + _BATCH_SIZE)
+            new_counts = columns.counts(matrix[row_slice], scores[row_slice])
             with self._adding:
                 names, previous_counts = self._counts.get(digest, (tuple(columns.edges), 0))
                 self._counts[digest] = names, previous_counts + new_counts

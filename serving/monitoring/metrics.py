@@ -51,11 +51,11 @@ class BatchedMetrics:
     def __init__(
         self,
         exporter: MetricsExporter,
-        *also: Callable[[], None],
-        show: Callable[[ResponseLatencies], None] = lambda answers: None,
+        *flush_callbacks: Callable[[], None],
+        show: Callable[[ResponseLatencies], None] = lambda latencies: None,
     ) -> None:
         self._exporter = exporter
-        self._also = also
+        self._also = flush_callbacks
         self._show = show
         # Bounded: without flushes, the oldest samples are dropped.
         self._answers: deque[tuple[str, int, float]] = deque(maxlen=_CAPACITY)
@@ -95,14 +95,14 @@ class BatchedMetrics:
 
     def start(self, interval_s: float = 1.0) -> threading.Event:
         """Flushes periodically in a background thread until the returned event is set."""
-        stop = threading.Event()
+        stop_event = threading.Event()
         threading.Thread(
-            target=self._run, args=(stop, interval_s), name="tondo:metrics", daemon=True
+            target=self._run, args=(stop_event, interval_s), name="tondo:metrics", daemon=True
         ).start()
-        return stop
+        return stop_event
 
-    def _run(self, stop: threading.Event, interval_s: float) -> None:
-        while not stop.wait(interval_s):
+    def _run(self, stop_event: threading.Event, interval_s: float) -> None:
+        while not stop_event.wait(interval_s):
             try:
                 self.flush()
             except Exception as error:
@@ -126,11 +126,11 @@ def delta_exporter(
     name: str, label: str, counts: Mapping[str, int], exporter: MetricsExporter
 ) -> Callable[[], None]:
     """Returns a callback that exports each counter's increase since its last call."""
-    exported = Counter[str]()
+    exported_counts = Counter[str]()
 
     def flush() -> None:
-        deltas = Counter(counts) - exported
-        exported.update(deltas)
+        deltas = Counter(counts) - exported_counts
+        exported_counts.update(deltas)
         for value, amount in deltas.items():
             exporter.count(name, amount, {label: value})
 

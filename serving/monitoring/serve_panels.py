@@ -29,32 +29,34 @@ class ServePanels:
             if not operation.startswith(_HANDLE):  # Serve has counted the call
                 self._export(operation, status, latencies)
 
-    def in_flight(self, requests: int) -> None:
+    def in_flight(self, request_count: int) -> None:
         """Exports the number of in-flight requests.
 
         Serve reports its own requests in the same gauges without a route label. The dashboard sums
         both series.
         """
         for name in ("serve_replica_processing_queries", "serve_num_ongoing_http_requests"):
-            self._exporter.level(name, requests, {"route": "/"})
+            self._exporter.level(name, request_count, {"route": "/"})
 
     def _export(self, operation: str, status: int, latencies: Sequence[float]) -> None:
-        protocol, amount = "http", len(latencies)
+        protocol, request_count = "http", len(latencies)
         method, route = _ROUTES.get(operation, ("", ""))
         if operation.startswith(_GRPC):
             protocol, method, route = "grpc", operation.removeprefix(_GRPC), ""
-        request, code = {"method": method, "route": route}, str(status)
+        request_labels, code = {"method": method, "route": route}, str(status)
         count, observe = self._exporter.count, self._exporter.observe
-        count(f"serve_num_{protocol}_requests", amount, {**request, "status_code": code})
+        count(
+            f"serve_num_{protocol}_requests", request_count, {**request_labels, "status_code": code}
+        )
         if status >= 400:
-            error = {**request, "error_code": code}
-            count(f"serve_num_{protocol}_error_requests", amount, error)
+            error = {**request_labels, "error_code": code}
+            count(f"serve_num_{protocol}_error_requests", request_count, error)
         if status >= 500:
             error = {"route": route, "exception_type": code}
-            count("serve_deployment_error_counter", amount, error)
+            count("serve_deployment_error_counter", request_count, error)
         else:
-            count("serve_deployment_request_counter", amount, {"route": route})
-        samples = latencies[:: -(-amount // _MAX_SAMPLES)]
-        labels = {**request, "status_code": code}
+            count("serve_deployment_request_counter", request_count, {"route": route})
+        samples = latencies[:: -(-request_count // _MAX_SAMPLES)]
+        labels = {**request_labels, "status_code": code}
         observe(f"serve_{protocol}_request_latency_ms", samples, labels)
         observe("serve_deployment_processing_latency_ms", samples, {"route": route})

@@ -153,8 +153,8 @@ class BufferedLog:
         for start in range(0, pending_count, _BATCH_SIZE):
             yield [self._records.popleft() for _ in range(min(_BATCH_SIZE, pending_count - start))]
 
-    def _write(self, pending: list[_PackedEntry]) -> None:
-        for records in _group_by_model(pending):
+    def _write(self, pending_records: list[_PackedEntry]) -> None:
+        for records in _group_by_model(pending_records):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
                 origin = origin_of(version, records[0].plan)
@@ -183,6 +183,6 @@ def _group_by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
     return list(groups.values())
 
 
-def _is_sampled(entry: PredictionEntry, bound: int) -> bool:
+def _is_sampled(entry: PredictionEntry, threshold: int) -> bool:
     keys = [[row[key.name] for key in entry.plan.keys] for row in entry.rows]
-    return zlib.crc32(orjson.dumps(keys)) < bound
+    return zlib.crc32(orjson.dumps(keys)) < threshold

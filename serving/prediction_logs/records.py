@@ -157,15 +157,21 @@ def _chunks(stream: Iterable[Any]) -> Iterator[list[Any]]:
 
 
 def _pack_record(entry: PredictionEntry, start: int) -> bytes:
-    scored, chunk = entry.scored, slice(start, start + _MAX_RECORD_ROWS)
-    features = scored.served[chunk]
-    served = (
+    scored_batch, chunk = entry.scored, slice(start, start + _MAX_RECORD_ROWS)
+    features = scored_batch.served[chunk]
+    encoded_features = (
         _encode_entity_groups(features)
         if isinstance(features, ServedBatch)
         else [*map(_encode_row, features)]
     )
-    header = entry.request_id, start, entry.logged_at, entry.latency_us, scored.degradation.level
-    record = *header, entry.rows[chunk], scored.predictions[chunk], served
+    header = (
+        entry.request_id,
+        start,
+        entry.logged_at,
+        entry.latency_us,
+        scored_batch.degradation.level,
+    )
+    record = *header, entry.rows[chunk], scored_batch.predictions[chunk], encoded_features
     content: bytes = _packer().pack(record)
     return content
 
@@ -210,9 +216,9 @@ def _build_table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
     rows = [row for record in records for row in _decode_rows(origin, record)]
     request_ids, row_numbers, *other_columns = zip(*(row[0] for row in rows), strict=True)
     features = zip(*(row[1] for row in rows), strict=True)
-    shared = (origin.service, origin.family, origin.version, origin.arm)
-    constants = (pa.repeat(value, len(rows)) for value in shared)
-    columns = (request_ids, row_numbers, *constants, *other_columns, *features)
+    header_values = (origin.service, origin.family, origin.version, origin.arm)
+    constant_columns = (pa.repeat(value, len(rows)) for value in header_values)
+    columns = (request_ids, row_numbers, *constant_columns, *other_columns, *features)
     schema = origin.schema
     arrays = [
         _build_array(column, field.type) for column, field in zip(columns, schema, strict=True)
@@ -224,10 +230,10 @@ def _decode_rows(
     origin: BatchOrigin, record: Any
 ) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
     """Yields each row's standard values, excluding header fields, and its feature values."""
-    request_id, start, logged_at, latency_us, level, rows, predictions, served = record
-    if isinstance(served, Mapping):
-        served = _expand_entity_groups(served, len(rows))
-    items = zip(rows, predictions, served, strict=True)
+    request_id, start, logged_at, latency_us, level, rows, predictions, served_features = record
+    if isinstance(served_features, Mapping):
+        served_features = _expand_entity_groups(served_features, len(rows))
+    items = zip(rows, predictions, served_features, strict=True)
     for index, (row, prediction, (at, values, states, substitutes, positions)) in enumerate(items):
         yield (
             (
@@ -262,8 +268,8 @@ def _expand_entity_groups(features: Mapping[str, Any], count: int) -> Iterator[t
             states += entity_states or ("value",) * len(outputs)
             if position is not None:
                 positions[role] = position
-        in_order = tuple(values[i] for i in indexes)
-        yield features["at"], in_order, tuple(states[i] for i in indexes), None, positions
+        ordered_values = tuple(values[i] for i in indexes)
+        yield features["at"], ordered_values, tuple(states[i] for i in indexes), None, positions
 
 
 def _build_array(values: Any, dtype: pa.DataType) -> pa.Array:

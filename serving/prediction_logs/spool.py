@@ -51,16 +51,16 @@ class SpoolSink:
         self._directory = directory
         self._sequence = 0
 
-    def write(self, table: str, columns: str, batch: bytes) -> None:
-        """Writes a batch atomically. Batches with equal ``columns`` can share a commit."""
+    def write(self, table: str, fingerprint: str, batch: bytes) -> None:
+        """Writes a batch atomically. Batches with equal ``fingerprint`` can share a commit."""
         directory = self._directory / table
         directory.mkdir(parents=True, exist_ok=True)
         self._sequence += 1
-        name = f"{self._sequence:010d}-{uuid4().hex}-{columns}{_SUFFIX}"
+        name = f"{self._sequence:010d}-{uuid4().hex}-{fingerprint}{_SUFFIX}"
         # Committers skip hidden files. Without sync, a power failure could leave an empty batch.
         with (
-            atomic_write(directory / name, directory / f".{name}", sync=True) as temporary,
-            temporary.open("wb") as file,
+            atomic_write(directory / name, directory / f".{name}", sync=True) as temp_path,
+            temp_path.open("wb") as file,
         ):
             # In pieces, because many kernels do not let other threads run during a system call.
             for start in range(0, len(batch), _CHUNK_BYTES):
@@ -94,8 +94,8 @@ class SpoolCommitter:
         """
         self._directory.mkdir(parents=True, exist_ok=True)
         with lock_spool(self._directory):
-            tables = sorted(p for p in self._directory.iterdir() if p.is_dir())
-            results = {p.name: self._try_drain(p) for p in tables}
+            table_dirs = sorted(p for p in self._directory.iterdir() if p.is_dir())
+            results = {p.name: self._try_drain(p) for p in table_dirs}
         failures = [rows for rows in results.values() if isinstance(rows, Exception)]
         if failures:
             raise failures[0]
@@ -165,8 +165,8 @@ def _group_by_schema(names: list[str]) -> list[list[str]]:
 
 
 def _write_manifest(path: Path, names: list[str]) -> None:
-    with atomic_write(path, sync=True) as temporary:
-        temporary.write_bytes(orjson.dumps(names))
+    with atomic_write(path, sync=True) as temp_path:
+        temp_path.write_bytes(orjson.dumps(names))
 
 
 @contextmanager

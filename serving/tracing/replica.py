@@ -83,9 +83,11 @@ class TracedReader:
         if not is_traced():
             return self.reader.read(rows, q)
         with self.traces.span("features", {"tondo.rows": len(rows)}) as span:
-            served = self.reader.read(rows, q)
-            span.set_attribute("tondo.states", sorted({s for row in served for s in row.states}))
-            return served
+            served_rows = self.reader.read(rows, q)
+            span.set_attribute(
+                "tondo.states", sorted({s for row in served_rows for s in row.states})
+            )
+            return served_rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,8 +139,8 @@ class ReplicaTraces:
     def models(self, load: LoadModel) -> LoadModel:
         """Wraps a model loader so that its models are traced."""
 
-        def load_traced(desired: DesiredModel) -> LoadedModel:
-            model = load(desired)
+        def load_traced(desired_model: DesiredModel) -> LoadedModel:
+            model = load(desired_model)
             name = f"{model.version.family}:{model.version.version}"
             return replace(
                 model,

@@ -100,14 +100,14 @@ class FileKeys:
     The file is a JSON list of objects with at least ``name`` and ``sha256`` (lowercase hex). Valid
     headers are cached. If the file cannot be read, the previously loaded keys remain valid.
 
-    ``projects`` returns a mapping from each served ``KIND/NAME`` to its project, which is used to
-    check project-scoped keys.
+    ``get_projects`` returns a mapping from each served ``KIND/NAME`` to its project, which is used
+    to check project-scoped keys.
     """
 
     def __init__(
-        self, path: Path, clock: Clock, projects: Callable[[], Mapping[str, str]] = dict
+        self, path: Path, clock: Clock, get_projects: Callable[[], Mapping[str, str]] = dict
     ) -> None:
-        self._projects = projects
+        self._projects = get_projects
         self._path = path
         self._clock = clock
         self._stamp: tuple[int, int] | None = None
@@ -130,11 +130,11 @@ class FileKeys:
         grant = self._limited.get(authorization)
         if grant is None:
             return True
-        subject = subject_of(path)
+        resource = subject_of(path)
         if project := project_of_key(grant.name):
-            is_in_project = self._projects().get(subject) == project
-            return is_in_project and matches_project_scope(project, subject, grant.only)
-        return any(fnmatchcase(subject, pattern) for pattern in grant.only)
+            is_in_project = self._projects().get(resource) == project
+            return is_in_project and matches_project_scope(project, resource, grant.only)
+        return any(fnmatchcase(resource, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:
         """Returns ``key:NAME`` for a known key, even if expired, and ``unknown`` otherwise."""
@@ -161,20 +161,20 @@ class FileKeys:
     def _refresh(self) -> None:
         try:
             stat = self._path.stat()
-            stamp = (stat.st_mtime_ns, stat.st_size)
-            if stamp == self._stamp:
+            file_signature = (stat.st_mtime_ns, stat.st_size)
+            if file_signature == self._stamp:
                 return
             entries = json.loads(self._path.read_bytes())
             self._grants = {entry["sha256"].lower(): _parse_grant(entry) for entry in entries}
             self._accepted, self._limited = set(), {}
-            self._stamp = stamp
+            self._stamp = file_signature
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             _log.error("could not read the API keys: %s", error)
 
 
 def _parse_grant(entry: Mapping[str, Any]) -> _Grant:
-    expires_at, only = entry.get("expires_at"), tuple(entry.get("only", ()))
-    return _Grant(entry.get("name", ""), only, None if expires_at is None else int(expires_at))
+    expires_at, scopes = entry.get("expires_at"), tuple(entry.get("only", ()))
+    return _Grant(entry.get("name", ""), scopes, None if expires_at is None else int(expires_at))
 
 
 def subject_of(path: str) -> str:

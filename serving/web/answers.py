@@ -97,8 +97,8 @@ def infer(predictor: Predictor, call: Call) -> Reply:
     )
     if b"gzip" not in call.headers.get(b"accept-encoding", b""):
         return reply
-    compressed = gzip.compress(reply.body, compresslevel=1)
-    return Reply(compressed, reply.kind, (*reply.headers, (b"content-encoding", b"gzip")))
+    compressed_body = gzip.compress(reply.body, compresslevel=1)
+    return Reply(compressed_body, reply.kind, (*reply.headers, (b"content-encoding", b"gzip")))
 
 
 def _resolve_model(predictor: Predictor, call: Call) -> LoadedModel:
@@ -120,11 +120,15 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
     kinds = model.kinds or dict.fromkeys(model.texts, "text")
     values = [{"name": name, **_TENSORS[kind]} for name, kind in kinds.items()]
     categories = {name: list(codes) for name, codes in model.codes.items()}
-    parts, answer = model.answer.shape(-1)[1:], model.answer
-    scores: dict[str, Any] = {"name": PREDICTION, "datatype": "FP64", "shape": [-1, *parts]}
-    if parts and answer.names:
-        scores["parameters"] = {"names": answer.names}
-    classes = {"name": PREDICTED_CLASS, "datatype": TEXT, "shape": [-1]}
+    output_dims, output_spec = model.answer.shape(-1)[1:], model.answer
+    score_tensor: dict[str, Any] = {
+        "name": PREDICTION,
+        "datatype": "FP64",
+        "shape": [-1, *output_dims],
+    }
+    if output_dims and output_spec.names:
+        score_tensor["parameters"] = {"names": output_spec.names}
+    class_tensor = {"name": PREDICTED_CLASS, "datatype": TEXT, "shape": [-1]}
     return {
         "name": name,
         "versions": [str(model.version.version)],
@@ -141,7 +145,9 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
                 },
             }
         ],
-        "outputs": [scores, classes] if answer.kind == "classes" else [scores],
+        "outputs": [score_tensor, class_tensor]
+        if output_spec.kind == "classes"
+        else [score_tensor],
     }
 
 
@@ -164,22 +170,22 @@ def _infer_reply(result: InferResult) -> Reply:
     if result.parameters:
         message["parameters"] = result.parameters
     outputs: list[dict[str, object]] = []
-    raw: list[bytes] = []
+    binary_outputs: list[bytes] = []
     for tensor in result.outputs():
         output: dict[str, object] = {"name": tensor.name, "datatype": tensor.datatype}
         output["shape"] = tensor.values.shape
         if request.outputs.get(tensor.name, request.binary):
-            raw.append(raw_bytes(tensor))
-            output["parameters"] = {"binary_data_size": len(raw[-1])}
+            binary_outputs.append(raw_bytes(tensor))
+            output["parameters"] = {"binary_data_size": len(binary_outputs[-1])}
         else:
             output["data"] = tensor.values.tolist()
         outputs.append(output)
     message["outputs"] = outputs
-    if not raw:
+    if not binary_outputs:
         return _json_reply(message)
-    head = orjson.dumps(message)
-    size = (b"inference-header-content-length", b"%d" % len(head))
-    return Reply(b"".join((head, *raw)), b"application/octet-stream", (size,))
+    json_header = orjson.dumps(message)
+    size = (b"inference-header-content-length", b"%d" % len(json_header))
+    return Reply(b"".join((json_header, *binary_outputs)), b"application/octet-stream", (size,))
 
 
 def _model_ready(predictor: Predictor, call: Call) -> Reply:

@@ -103,14 +103,16 @@ class _Stream:
     Overloaded if the stream is not admitted.
     """
 
-    def __init__(self, handler: RequestHandler, call: Call, turn: asyncio.Lock) -> None:
+    def __init__(self, handler: RequestHandler, call: Call, batch_lock: asyncio.Lock) -> None:
         self._handler = handler
         self._call = call
-        self._turn = turn
+        self._turn = batch_lock
         self._model = call.arguments["model"]
         timeout = call.headers.get(TIMEOUT)
-        admitted = handler.admission.enter(call.path, {} if timeout is None else {TIMEOUT: timeout})
-        self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted
+        admitted_request = handler.admission.enter(
+            call.path, {} if timeout is None else {TIMEOUT: timeout}
+        )
+        self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted_request
 
     async def waited(self, awaitable: Awaitable[T]) -> T:
         """Awaits a client read or write. Raises DeadlinePassed on timeout."""
@@ -146,19 +148,19 @@ class _Stream:
         responses: dict[int, ResponseLine] = {}
         rows: list[NumberedRow] = []
         try:
-            with await self._admit(sum(map(len, lines))) as admitted:
-                for number, line in enumerate(lines, offset):
+            with await self._admit(sum(map(len, lines))) as admitted_request:
+                for line_number, line in enumerate(lines, offset):
                     try:
-                        rows.append(NumberedRow(number, _parse_line(line)))
+                        rows.append(NumberedRow(line_number, _parse_line(line)))
                     except BadInput as error:
-                        responses[number] = _error_line(number, error)
-                for run in _group_by_timestamp(rows):
-                    responses |= await self._predict(admitted, run)
+                        responses[line_number] = _error_line(line_number, error)
+                for row_group in _group_by_timestamp(rows):
+                    responses |= await self._predict(admitted_request, row_group)
         except Exception as error:
             # If the client's own deadline has passed, that is not our fault.
             self._handler.failed(self._call, error, is_our_fault=self._deadline.left() > 0)
             raise
-        return [responses[number] for number in sorted(responses)]
+        return [responses[line_number] for line_number in sorted(responses)]
 
     async def _admit(self, size: int) -> Admitted:
         """Waits for admission of a ``size``-byte batch. Raises Overloaded or DeadlinePassed."""
@@ -177,44 +179,53 @@ class _Stream:
             await asyncio.sleep(_RETRY_S)
 
     async def _predict(
-        self, admitted: Admitted, run: Sequence[NumberedRow]
+        self, admitted_request: Admitted, rows: Sequence[NumberedRow]
     ) -> dict[int, ResponseLine]:
         """Returns response lines by row number, retrying row by row if any row is invalid.
 
         Each retry waits for the model to load separately, so completed rows are not scored again.
         """
-        offset, at = run[0].number, run[0].request.at
-        batch = Request(tuple(row for _, request in run for row in request.rows), at)
+        offset, timestamp = rows[0].number, rows[0].request.at
+        batch = Request(tuple(row for _, request in rows for row in request.rows), timestamp)
         request_id = f"{self._call.id}-{offset}"
         try:
-            answer: dict[str, Any] = await admitted.answered(
+            response: dict[str, Any] = await admitted_request.answered(
                 self._handler.predictor,
                 lambda predictor: predictor.predict(self._model, batch, request_id),
             )
         except BadInput as error:
-            if len(run) == 1:
+            if len(rows) == 1:
                 return {offset: _error_line(offset, error)}
-            per_row = [await self._predict(admitted, [row]) for row in run]
-            return {number: answer for responses in per_row for number, answer in responses.items()}
-        shared = {"version": answer["model"]["version"]}
-        if answer["degradation"]["level"]:
-            shared["degradation"] = answer["degradation"]
-        ids = [request_id, *(f"{request_id}/{i}" for i in range(1, len(run)))]  # as in the log
+            row_responses = [await self._predict(admitted_request, [row]) for row in rows]
+            return {
+                number: response
+                for responses in row_responses
+                for number, response in responses.items()
+            }
+        common_fields = {"version": response["model"]["version"]}
+        if response["degradation"]["level"]:
+            common_fields["degradation"] = response["degradation"]
+        row_ids = [request_id, *(f"{request_id}/{i}" for i in range(1, len(rows)))]  # as in the log
         responses: dict[int, dict[str, object]] = {
-            row.number: {"row": row.number, "prediction": score, **shared, "request_id": id_}
-            for row, score, id_ in zip(run, answer["predictions"], ids, strict=True)
+            row.number: {
+                "row": row.number,
+                "prediction": score,
+                **common_fields,
+                "request_id": row_id,
+            }
+            for row, score, row_id in zip(rows, response["predictions"], row_ids, strict=True)
         }
-        if "predicted_classes" in answer:
-            for line, name in zip(responses.values(), answer["predicted_classes"], strict=True):
+        if "predicted_classes" in response:
+            for line, name in zip(responses.values(), response["predicted_classes"], strict=True):
                 line["predicted_class"] = name
         return dict(responses)
 
 
-async def _split_lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
+async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
     """Splits body chunks into complete lines. Raises BadInput if a line is too long."""
     partial_line = b""
-    async for part in parts:
-        *lines, partial_line = (partial_line + part).split(b"\n")
+    async for chunk in chunks:
+        *lines, partial_line = (partial_line + chunk).split(b"\n")
         if len(partial_line) > MAX_LINE_BYTES or any(len(line) > MAX_LINE_BYTES for line in lines):
             raise BadInput(
                 f"NDJSON line exceeds {MAX_LINE_BYTES:,} bytes", "Send one row per line."
@@ -233,11 +244,11 @@ def _parse_line(line: bytes) -> Request:
 def _group_by_timestamp(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
     """Groups consecutive rows with the same time, which are scored and logged together."""
 
-    def run_of(index: int) -> tuple[int | None, int]:
+    def group_key(index: int) -> tuple[int | None, int]:
         row = rows[index]
         return row.request.at, row.number - index
 
-    for _, indexes in groupby(range(len(rows)), run_of):
+    for _, indexes in groupby(range(len(rows)), group_key):
         yield [rows[index] for index in indexes]
 
 
@@ -246,5 +257,5 @@ def _encode_line(response: ResponseLine) -> bytes:
 
 
 def _error_line(row: int, error: Exception, request_id: str = "") -> ResponseLine:
-    what, hint = message_of(error, request_id)
-    return {"row": row, "status": status_of(error)[0], "detail": what, "hint": hint}
+    message, hint = message_of(error, request_id)
+    return {"row": row, "status": status_of(error)[0], "detail": message, "hint": hint}

@@ -58,8 +58,8 @@ def status_of(error: Exception) -> tuple[int, str]:
 
 
 @lru_cache(256)
-def _status_of(kind: type[Exception]) -> tuple[int, str]:
-    return next((row[1:] for row in _STATUS if issubclass(kind, row[0])), _UNEXPECTED)
+def _status_of(error_type: type[Exception]) -> tuple[int, str]:
+    return next((row[1:] for row in _STATUS if issubclass(error_type, row[0])), _UNEXPECTED)
 
 
 def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:

@@ -29,11 +29,11 @@ def display_patterns(scopes: Iterable[str]) -> tuple[str, ...]:
 
 
 @lru_cache(8_192)
-def matches_project_scope(project: str, subject: str, scopes: tuple[str, ...]) -> bool:
+def matches_project_scope(project: str, resource: str, scopes: tuple[str, ...]) -> bool:
     """Whether any scope pattern matches a ``KIND/NAME``, with or without its project prefix."""
     prefix = re.sub(r"\W", "_", project)
-    short_subject = re.sub(rf"/{prefix}(__\d+)?\.", "/", subject, count=1)
+    short_resource = re.sub(rf"/{prefix}(__\d+)?\.", "/", resource, count=1)
     patterns = display_patterns(scopes)
     return any(
-        fnmatchcase(name, pattern) for name in (short_subject, subject) for pattern in patterns
+        fnmatchcase(name, pattern) for name in (short_resource, resource) for pattern in patterns
     )

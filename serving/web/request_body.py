@@ -59,8 +59,8 @@ class IncomingBody:
 
     __slots__ = ("_bodies", "_receive", "_size", "is_read")
 
-    def __init__(self, bodies: BodyBudget, receive: Receive) -> None:
-        self._bodies = bodies
+    def __init__(self, budget: BodyBudget, receive: Receive) -> None:
+        self._bodies = budget
         self._receive = receive
         self.is_read = False
         self._size = 0
@@ -106,39 +106,39 @@ class IncomingBody:
         finally:
             watcher.cancel()
 
-    async def _read_remaining(self, parts: list[bytes]) -> bytes:
-        size, has_more = len(parts[0]), True
-        refusal: Exception | None = None
+    async def _read_remaining(self, chunks: list[bytes]) -> bytes:
+        size, has_more = len(chunks[0]), True
+        rejection_error: Exception | None = None
         while has_more:
             message = await self._receive()
             check_connected(message)
-            part: bytes = message.get("body", b"")
-            size += len(part)
+            chunk: bytes = message.get("body", b"")
+            size += len(chunk)
             has_more = message.get("more_body", False)
             # A refused body is read to its end, because a response may only follow a complete
             # request.
-            if refusal is None and size <= MAX_BODY:
+            if rejection_error is None and size <= MAX_BODY:
                 try:
-                    self._reserve_memory(len(part))
-                    parts.append(part)
+                    self._reserve_memory(len(chunk))
+                    chunks.append(chunk)
                 except Overloaded as error:
-                    refusal = error
-            if refusal is not None or size > MAX_BODY:
-                parts.clear()
+                    rejection_error = error
+            if rejection_error is not None or size > MAX_BODY:
+                chunks.clear()
                 self._release()
         if size > MAX_BODY:
             raise body_too_large_error(size)
-        if refusal is not None:
-            raise refusal
-        return b"".join(parts)
+        if rejection_error is not None:
+            raise rejection_error
+        return b"".join(chunks)
 
     def _reserve_memory(self, size: int) -> None:
-        bodies = self._bodies
-        if bodies.held + size > bodies.most:
-            what = f"in-flight request bodies already use {bodies.held:,} bytes"
-            raise Overloaded(what, "Try again shortly, or send fewer rows at once.")
+        budget = self._bodies
+        if budget.held + size > budget.most:
+            message = f"in-flight request bodies already use {budget.held:,} bytes"
+            raise Overloaded(message, "Try again shortly, or send fewer rows at once.")
         self._size += size
-        bodies.held += size
+        budget.held += size
 
     def _release(self) -> None:
         self._bodies.held -= self._size
@@ -175,8 +175,8 @@ def _gunzip(body: bytes) -> bytes:
 
 
 def _inflate(body: bytes) -> bytes:
-    unpacker = zlib.decompressobj()
-    content = unpacker.decompress(body, MAX_BODY + 1)
-    if len(content) <= MAX_BODY and not unpacker.eof:
+    decompressor = zlib.decompressobj()
+    content = decompressor.decompress(body, MAX_BODY + 1)
+    if len(content) <= MAX_BODY and not decompressor.eof:
         raise EOFError
     return content

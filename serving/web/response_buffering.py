@@ -72,8 +72,8 @@ class CoalescingTransport:
     def flush(self) -> None:
         """Writes any buffered response headers."""
         if self._head:
-            head, self._head = self._head, b""
-            self._transport.write(head)
+            headers, self._head = self._head, b""
+            self._transport.write(headers)
 
     def close(self) -> None:
         """Closes the connection once everything is written."""

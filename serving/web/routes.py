@@ -63,9 +63,9 @@ def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
             arguments = {name: unquote(value) for name, value in match.groupdict().items()}
             return route, MappingProxyType(arguments)
     if matches:
-        allowed = matches[0][0]
-        hint = f"Use {allowed.method} {allowed.path}."
-        raise WrongMethod(f"{path} does not accept {method}", hint, allowed.method)
+        allowed_route = matches[0][0]
+        hint = f"Use {allowed_route.method} {allowed_route.path}."
+        raise WrongMethod(f"{path} does not accept {method}", hint, allowed_route.method)
     raise NotFound(
         f"route {method} {path} not found",
         f"Use one of {', '.join(f'{route.method} {route.path}' for route in ROUTES)}.",
@@ -73,8 +73,8 @@ def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
 
 
 def _compile_path(path: str) -> re.Pattern[str]:
-    argument = rf"(?P<\1>[^/]{{1,{MAX_ARGUMENT_LENGTH}}})"
-    return re.compile(re.sub(r"{(\w+)}", argument, path) + "/?")
+    argument_pattern = rf"(?P<\1>[^/]{{1,{MAX_ARGUMENT_LENGTH}}})"
+    return re.compile(re.sub(r"{(\w+)}", argument_pattern, path) + "/?")
 
 
 _PATTERNS = [(route, _compile_path(route.path).fullmatch) for route in ROUTES]

@@ -76,8 +76,8 @@ class BoundedEvents:
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
         """Forwards events to the sink. Raises Overloaded if too many are in flight."""
         if self._sink is None:
-            what = "this service does not accept events"
-            raise NotFound(what, "Start the platform with tondo up.")
+            message = "this service does not accept events"
+            raise NotFound(message, "Start the platform with tondo up.")
         if self._requests >= MAX_PUSHES or self._bytes + len(body) > MAX_PUSHED_BYTES:
             raise Overloaded(
                 f"{self._requests} event requests are already in flight",

@@ -145,10 +145,10 @@ class ShortRequests(OneWriteProtocol):
 
     def _begin(self, headers: Mapping[bytes, bytes]) -> None:
         """Hands a request to the ASGI path, with the data received so far."""
-        url, received, request = self.url, self.headers, self._short
+        url, received_headers, request = self.url, self.headers, self._short
         super().on_message_begin()
         self.url = url
-        self.headers += received
+        self.headers += received_headers
         self.expect_100_continue = headers.get(b"expect", b"").lower() == b"100-continue"
         super().on_headers_complete()
         self.scope.update(self._more_scope)  # type: ignore[typeddict-item]
@@ -207,8 +207,8 @@ _header_cache: dict[bytes, _Head] = {}
 @lru_cache(_CACHE_SIZE)
 def _split_url(url: bytes) -> tuple[str, bytes]:
     """Splits a URL into its path and query string, as Uvicorn does."""
-    parsed = httptools.parse_url(url)
-    return unquote(parsed.path.decode("ascii")), parsed.query or b""
+    parsed_url = httptools.parse_url(url)
+    return unquote(parsed_url.path.decode("ascii")), parsed_url.query or b""
 
 
 @lru_cache(64)

@@ -43,11 +43,11 @@ class TierPath:
             call = Call(scope["path"], dict(scope["headers"]))
             group = self._target_group(scope["method"], call)
             if group != self._place.mine:
-                started = perf_counter_ns()
+                start_ns = perf_counter_ns()
                 await drop_body(receive)
                 await _redirect(scope, self._path, tier_path_prefix(group), send)
                 route, _ = find(scope["method"], call.path)
-                latency_us = (perf_counter_ns() - started) / 1_000
+                latency_us = (perf_counter_ns() - start_ns) / 1_000
                 self._handler.metrics.answered(route.operation, 308, latency_us)
                 return
         await self._app(scope, receive, send)

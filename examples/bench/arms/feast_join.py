@@ -38,18 +38,20 @@ def create_feast_store(folder: Path, columns: list[str]) -> FeatureStore:
     return store
 
 
-def main(folder: str, out: str) -> None:
+def main(folder: str, output_path: str) -> None:
     """Joins the spine and events in ``folder`` and prints the elapsed time as JSON."""
     names = pq.read_schema(Path(folder) / "events.parquet").names
     columns = [name for name in names if name.startswith("x")]
     store = create_feast_store(Path(folder), columns)
-    refs = [f"events:{name}" for name in columns]
-    started = time.perf_counter()
+    feature_refs = [f"events:{name}" for name in columns]
+    start_time = time.perf_counter()
     spine = pd.read_parquet(Path(folder) / "spine.parquet")
     spine = spine.rename(columns={"t": "event_timestamp"})
-    job = store.get_historical_features(entity_df=spine, features=refs, full_feature_names=True)
-    pq.write_table(job.to_arrow(), out, compression="zstd")
-    print(json.dumps({"seconds": time.perf_counter() - started}))
+    job = store.get_historical_features(
+        entity_df=spine, features=feature_refs, full_feature_names=True
+    )
+    pq.write_table(job.to_arrow(), output_path, compression="zstd")
+    print(json.dumps({"seconds": time.perf_counter() - start_time}))
 
 
 if __name__ == "__main__":

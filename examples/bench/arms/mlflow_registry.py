@@ -20,40 +20,40 @@ from mlflow.exceptions import MlflowException
 FAMILIES, TEAMS, SEARCHES = 25, 50, 50
 
 
-def main(versions: int, creators: int) -> None:
+def main(version_count: int, writer_count: int) -> None:
     """Creates model versions concurrently, searches them, and prints the results as JSON."""
     with tempfile.TemporaryDirectory() as folder:
         uri = f"sqlite:///{folder}/mlflow.db"
         client = MlflowClient(tracking_uri=uri, registry_uri=uri)
-        for number in range(FAMILIES):
-            client.create_registered_model(f"family{number}")
+        for index in range(FAMILIES):
+            client.create_registered_model(f"family{index}")
 
-        def create(number: int) -> bool:
-            tags = {"team": f"team{number % TEAMS}"}
+        def create_version(index: int) -> bool:
+            tags = {"team": f"team{index % TEAMS}"}
             try:
-                client.create_model_version(f"family{number % FAMILIES}", "file:///m", tags=tags)
+                client.create_model_version(f"family{index % FAMILIES}", "file:///m", tags=tags)
             except MlflowException:
                 return False
             return True
 
-        started = time.perf_counter()
-        with ThreadPoolExecutor(creators) as pool:
-            created_count = sum(pool.map(create, range(versions)))
-        seconds = time.perf_counter() - started
-        times = sorted(_search(client, number) for number in range(SEARCHES))
+        start_time = time.perf_counter()
+        with ThreadPoolExecutor(writer_count) as pool:
+            created_count = sum(pool.map(create_version, range(version_count)))
+        seconds = time.perf_counter() - start_time
+        search_times = sorted(_search(client, index) for index in range(SEARCHES))
     values = {
         "versions": created_count,
-        "errors": versions - created_count,
+        "errors": version_count - created_count,
         "creations_per_s": round(created_count / seconds, 1),
-        "label_p99_ms": round(times[-1 - SEARCHES // 100] * 1e3, 2),
+        "label_p99_ms": round(search_times[-1 - SEARCHES // 100] * 1e3, 2),
     }
     print(json.dumps(values))
 
 
-def _search(client: MlflowClient, number: int) -> float:
-    started = time.perf_counter()
-    client.search_model_versions(f"tag.team = 'team{number % TEAMS}'", max_results=50)
-    return time.perf_counter() - started
+def _search(client: MlflowClient, index: int) -> float:
+    start_time = time.perf_counter()
+    client.search_model_versions(f"tag.team = 'team{index % TEAMS}'", max_results=50)
+    return time.perf_counter() - start_time
 
 
 if __name__ == "__main__":

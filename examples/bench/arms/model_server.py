@@ -23,10 +23,10 @@ def _full_response() -> bytes:
     return head % len(body) + body
 
 
-def _encode_event(delta: dict[str, str], finish: str | None = None) -> bytes:
-    choice = {"index": 0, "delta": delta, "finish_reason": finish}
-    head = {**_HEAD, "object": "chat.completion.chunk"}
-    return _encode_chunk(b"data: " + orjson.dumps({**head, "choices": [choice]}) + b"\n\n")
+def _encode_event(delta: dict[str, str], finish_reason: str | None = None) -> bytes:
+    choice = {"index": 0, "delta": delta, "finish_reason": finish_reason}
+    common_fields = {**_HEAD, "object": "chat.completion.chunk"}
+    return _encode_chunk(b"data: " + orjson.dumps({**common_fields, "choices": [choice]}) + b"\n\n")
 
 
 def _encode_chunk(data: bytes) -> bytes:
@@ -58,9 +58,9 @@ class ModelConnection(asyncio.Protocol):
         self._buffer += data
         while (end := self._buffer.find(b"\r\n\r\n")) >= 0:
             head = self._buffer[:end].lower()
-            _, words, interval_ms, _ = head.split(b"/", 3)
-            header_at = head.find(b"content-length:")
-            length = int(head[header_at + 15 :].split(b"\r\n")[0]) if header_at >= 0 else 0
+            _, word_count, interval_ms, _ = head.split(b"/", 3)
+            header_offset = head.find(b"content-length:")
+            length = int(head[header_offset + 15 :].split(b"\r\n")[0]) if header_offset >= 0 else 0
             if len(self._buffer) < end + 4 + length:
                 return
             body = self._buffer[end + 4 : end + 4 + length]
@@ -68,16 +68,16 @@ class ModelConnection(asyncio.Protocol):
             if b'"stream":true' in body or b'"stream": true' in body:
                 self._transport.write(_STREAM_HEAD + _FIRST_CHUNK)
                 interval_s = int(interval_ms) / 1_000
-                self._loop.call_soon(self._words, int(words), interval_s)
+                self._loop.call_soon(self._words, int(word_count), interval_s)
             else:
                 self._transport.write(_FULL_RESPONSE)
 
-    def _words(self, remaining: int, interval_s: float) -> None:
+    def _words(self, remaining_words: int, interval_s: float) -> None:
         if self._transport.is_closing():
             return
         self._transport.write(_WORD)
-        if remaining > 1:
-            self._loop.call_later(interval_s, self._words, remaining - 1, interval_s)
+        if remaining_words > 1:
+            self._loop.call_later(interval_s, self._words, remaining_words - 1, interval_s)
         else:
             self._transport.write(_LAST_CHUNK)
 
