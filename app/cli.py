@@ -175,8 +175,8 @@ def run(arguments: Sequence[str]) -> int:
     except Exception as error:
         if debug:
             traceback.print_exc()
-        code = _report_error(error)
-        return os.EX_TEMPFAIL if entry_point.is_background and is_transient(error) else code
+        exit_code = _report_error(error)
+        return os.EX_TEMPFAIL if entry_point.is_background and is_transient(error) else exit_code
     except KeyboardInterrupt:
         _print_error("interrupted", "")
         return INTERRUPTED

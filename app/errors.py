@@ -46,13 +46,13 @@ class SettingsError(AppError):
 
 
 @contextmanager
-def usage(kind: type[TondoError] = BadInput) -> Iterator[None]:
-    """Re-raises errors of type ``kind`` as Usage, which exits with code 2."""
+def usage(error_type: type[TondoError] = BadInput) -> Iterator[None]:
+    """Re-raises errors of type ``error_type`` as Usage, which exits with code 2."""
     try:
         yield
     except Usage:
         raise
-    except kind as error:
+    except error_type as error:
         raise Usage(error.what, error.hint) from error
 
 

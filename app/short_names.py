@@ -95,11 +95,11 @@ class _ShortNames:
 
 def _full_name(name: str) -> str:
     """Returns a Tondo module's current fully qualified name."""
-    short = name.removeprefix("tondo.")
-    for old, new in _MOVED.items():
-        if f"{short}.".startswith(f"{old}."):
-            return f"tondo.{new}{short.removeprefix(old)}"
-    return name if name == "tondo" else f"tondo.{short}"
+    short_name = name.removeprefix("tondo.")
+    for old_name, new_name in _MOVED.items():
+        if f"{short_name}.".startswith(f"{old_name}."):
+            return f"tondo.{new_name}{short_name.removeprefix(old_name)}"
+    return name if name == "tondo" else f"tondo.{short_name}"
 
 
 def _has_code(folders: Sequence[str] | None) -> bool:

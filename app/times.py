@@ -91,8 +91,8 @@ def read_span(text: str) -> tuple[int, int]:
     FROM and UNTIL must be UTC dates or timestamps with a time zone. Raises BadInput if the format
     is invalid or the end is not after the start.
     """
-    if day := _DATE_PATTERN.fullmatch(text):
-        start = parse_time(f"{day[1]}Z")
+    if date_match := _DATE_PATTERN.fullmatch(text):
+        start = parse_time(f"{date_match[1]}Z")
         return start, start + DAY
     parts = text.split("/")
     if len(parts) != 2:
@@ -108,8 +108,8 @@ def read_span(text: str) -> tuple[int, int]:
 
 def _read_bound(text: str) -> int:
     """Parses a timestamp into µs. A UTC date resolves to the start of that day."""
-    day = _DATE_PATTERN.fullmatch(text)
-    return parse_time(f"{day[1]}Z" if day else text)
+    date_match = _DATE_PATTERN.fullmatch(text)
+    return parse_time(f"{date_match[1]}Z" if date_match else text)
 
 
 def read_as_of(text: str) -> int:

@@ -100,7 +100,7 @@ class ControlActor:
 
     def _step(self) -> float:
         """Runs a step. Returns its CPU time (s) if there was nothing to do, else 0."""
-        started, cpu_start = time.monotonic(), time.thread_time()
+        start_time, cpu_start = time.monotonic(), time.thread_time()
         try:
             action_counts = self._plane.step()
             for action, count in action_counts.items():
@@ -110,7 +110,7 @@ class ControlActor:
             self._failures += 1
             self._actions.inc(1, {"action": "Failure"})
             self._last_failure = "".join(traceback.format_exception_only(error)).strip()
-            elapsed_s = round(time.monotonic() - started, 3)
+            elapsed_s = round(time.monotonic() - start_time, 3)
             _log.error("step failed", exc_info=error, extra={"seconds": elapsed_s})
             return 0.0
         finally:

@@ -14,7 +14,7 @@ NAME = "tondo:events"
 _MAX_CONCURRENCY = 64
 
 
-def start_event_writer(writer: type, home: str, node: str = "") -> Any:
+def start_event_writer(writer_class: type, home: str, node: str = "") -> Any:
     """Starts ``writer(home)`` as an actor, or returns the existing actor.
 
     ``node`` is the ID of the preferred node (default: the current node). Ray always restarts the
@@ -28,7 +28,7 @@ def start_event_writer(writer: type, home: str, node: str = "") -> Any:
         max_concurrency=_MAX_CONCURRENCY,
         scheduling_strategy=strategy,
     )
-    return actor.remote(writer, home)
+    return actor.remote(writer_class, home)
 
 
 def actor_class() -> type:

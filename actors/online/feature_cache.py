@@ -81,8 +81,8 @@ class Shard:
             if self._actor is None:
                 self._actor = _get_actor(self._name)
             # ray.get would log a warning, because replicas block their event loop here on purpose.
-            call = getattr(self._actor, method).remote(*arguments)
-            return call.future().result(timeout=self._timeout_s())
+            result_ref = getattr(self._actor, method).remote(*arguments)
+            return result_ref.future().result(timeout=self._timeout_s())
         except Exception as error:
             cause = getattr(error, "cause", None)
             if isinstance(cause, FeatureError):
@@ -135,7 +135,7 @@ class CachePool(OnlineReads):
         cells: dict[EntityKey, EntityCells | None] = {}
         for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
             cells |= zip(keys, shard_cells, strict=True)
-        return [cells[each] for each in entities]
+        return [cells[entity] for entity in entities]
 
     def _number(self, key: bytes) -> int:
         """Returns the index of the shard that owns a key."""

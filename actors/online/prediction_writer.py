@@ -36,9 +36,9 @@ class PredictionWriter:
     def commit(self) -> dict[str, int]:
         """Commits all spooled predictions and returns the row count for each lake table."""
         with self._commit_lock:
-            committed = self._committer.commit()
-            self._rows += committed.total
-            return committed.rows
+            commit_result = self._committer.commit()
+            self._rows += commit_result.total
+            return commit_result.rows
 
     def stats(self) -> dict[str, int]:
         """Returns the number of committed rows and failed commits since startup."""

@@ -76,8 +76,11 @@ class TracedEvents:
                 else:
                     self._end(*entry)
 
-    def _end(self, end: int, traceparent: str, appended_at: int) -> None:
-        attributes: dict[str, str | int] = {"tondo.worker": self._worker, "tondo.offset": end}
+    def _end(self, end_offset: int, traceparent: str, appended_at: int) -> None:
+        attributes: dict[str, str | int] = {
+            "tondo.worker": self._worker,
+            "tondo.offset": end_offset,
+        }
         if self._traces is not None:
             with self._traces.span("online", attributes, traceparent, start=appended_at):
                 pass
@@ -131,16 +134,16 @@ class StreamHealth:
             self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
         self.latest |= {name: stats[name] for name in _STATUS_FIELDS}
 
-    def record_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
+    def record_backlog(self, event_count: int, now: int, *, is_cut_off: bool = False) -> None:
         """Records the number of unread events as of ``now`` (UTC µs)."""
-        if not (events or is_cut_off):
+        if not (event_count or is_cut_off):
             self._caught_up = now
-        self._set("backlog_events", events)
+        self._set("backlog_events", event_count)
 
-    def beat(self, failing: str | None, now: int) -> None:
-        """Records a heartbeat. ``failing`` is the error: empty if none, None if unknown."""
+    def beat(self, error: str | None, now: int) -> None:
+        """Records a heartbeat. ``error`` is the error: empty if none, None if unknown."""
         self._set("behind_seconds", max(0.0, (now - self._caught_up) / SECOND))
-        self.latest |= {"failing": failing or "", "is_starting": failing is None}
+        self.latest |= {"failing": error or "", "is_starting": error is None}
 
     def _set(self, name: str, value: float) -> None:
         self._gauges[name].set(value)
@@ -227,13 +230,13 @@ class StreamWorker:
 
         Reloads the definitions if the view is new.
         """
-        target = Version(**version)
+        target_version = Version(**version)
         with self._lock:
             try:
-                self._opened().start_head(target)
+                self._opened().start_head(target_version)
             except NotFound:
                 self.reload()
-                self._opened().start_head(target)
+                self._opened().start_head(target_version)
             return self._updated_stats(self._opened())
 
     def stats(self) -> dict[str, Any]:
@@ -330,17 +333,17 @@ class StreamWorker:
         Returns an error message, an empty string if healthy, or None if the state is not yet known.
         """
         report = self._topic.poll()
-        failing, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
-        self._is_cut_off = failing != ""
+        topic_error, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
+        self._is_cut_off = topic_error != ""
         if report:
             self._health.latest["topic"] = report
-        if replay_from is not None and not failing:
+        if replay_from is not None and not topic_error:
             return self._attempt(lambda: self._replay(replay_from))
-        return None if failing is None else str(failing)
+        return None if topic_error is None else str(topic_error)
 
-    def _replay(self, first: int) -> dict[str, Any]:
+    def _replay(self, start_offset: int) -> dict[str, Any]:
         self.land()  # dead letters are replayed from the lake
-        result = dict(self._topic.call("replay", first))
+        result = dict(self._topic.call("replay", start_offset))
         self.land()
         return result
 
@@ -354,10 +357,10 @@ class StreamWorker:
             if self._processor is not None:
                 self._snapshot = self._processor.snapshot()
 
-    def _attempt(self, work: Callable[[], object]) -> str:
+    def _attempt(self, step: Callable[[], object]) -> str:
         """Runs a step. Returns the error message, or an empty string on success."""
         try:
-            work()
+            step()
         except Exception as error:
             if isinstance(error, Conflict | DamagedData):
                 # Another worker owns the partition, or its file is corrupt: reopen it.
@@ -385,8 +388,8 @@ class StreamWorker:
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
-        is_joined = any(join.view.source.stream for join in processor.source.joined_views)
-        return now - JOIN_DELAY if is_joined else FOREVER
+        has_stream_join = any(join.view.source.stream for join in processor.source.joined_views)
+        return now - JOIN_DELAY if has_stream_join else FOREVER
 
     def _heard_until(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).

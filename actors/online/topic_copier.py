@@ -92,8 +92,8 @@ class CopierClient:
             ray.kill(self._actor)
         context = ray.get_runtime_context()
         strategy = on_node(context.get_node_id(), soft=False)
-        copier: Any = ray.remote(TopicCopier)
-        self._actor = copier.options(
+        copier_class: Any = ray.remote(TopicCopier)
+        self._actor = copier_class.options(
             num_cpus=0, max_concurrency=16, scheduling_strategy=strategy, enable_task_events=False
         ).remote(self._name, self._open_feed, self._source, context.current_actor)
         self._pending = self._actor.report.remote()

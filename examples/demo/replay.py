@@ -80,10 +80,10 @@ class ReplayStepResult(Result):
     def lines(self) -> tuple[str, ...]:
         """Report lines with event and request counts, latency and degradation."""
         stats, period = self.answers, self.period
-        events = ", ".join(f"{count:,} {stream}" for stream, count in self.events.items())
+        event_counts = ", ".join(f"{count:,} {stream}" for stream, count in self.events.items())
         fraction = stats.undegraded / max(1, stats.requests - stats.failures)
         return (
-            f"{format_local_time(period.start)} to {format_local_time(period.end)}: {events}",
+            f"{format_local_time(period.start)} to {format_local_time(period.end)}: {event_counts}",
             f"{stats.requests:,} predictions at departure, {stats.failures} failed, "
             f"p50 {stats.p50_ms:.1f} ms, p95 {stats.p95_ms:.1f} ms over HTTP",
             f"{fraction:.1%} of predictions were not degraded",
@@ -128,15 +128,15 @@ def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, Eve
                 close()
 
 
-def next_period(stage: DemoContext) -> Period:
+def next_period(context: DemoContext) -> Period:
     """Returns the next period to replay."""
-    with _open_logs(stage.platform, ReplayClock(NOVEMBER)) as logs:
-        return period_after(logs, stage.days)
+    with _open_logs(context.platform, ReplayClock(NOVEMBER)) as logs:
+        return period_after(logs, context.days)
 
 
-def first_requests(stage: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
+def first_requests(context: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
     """Returns a period's first ``count`` requests, with their time set to ``timestamp`` (µs)."""
-    requests = (turn.request for turn in _load_turns(stage, period))
+    requests = (turn.request for turn in _load_turns(context, period))
     bodies = (request.body() for request in requests if request is not None)
     payloads: list[Body] = [
         {**body, "at": format_time(timestamp)} for body in itertools.islice(bodies, count)
@@ -156,8 +156,8 @@ def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
         )
 
 
-def _load_turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
-    return turns(stage.sources, to_new_york_time(period.start), to_new_york_time(period.end))
+def _load_turns(context: DemoContext, period: Period) -> Iterator[Turn]:
+    return turns(context.sources, to_new_york_time(period.start), to_new_york_time(period.end))
 
 
 def play(
@@ -167,7 +167,7 @@ def play(
     period: Period,
     catch_up: CatchUp,
     predict: Predict,
-    advance: ProgressCallback,
+    on_progress: ProgressCallback,
 ) -> ReplayStepResult:
     """Replays each turn: appends its events, waits for the workers, then sends its request."""
     offsets = {name: log.end(0) for name, log in logs.items()}
@@ -179,8 +179,10 @@ def play(
         catch_up({name: log.end(0) for name, log in logs.items()}, timestamp)
         if turn.request is not None:
             responses.append(predict(turn.request.body()))
-            elapsed, hours = ((end - period.start) // HOUR for end in (timestamp, period.end))
-            advance(f"replay: {format_local_time(timestamp)}", elapsed, hours)
+            elapsed_hours, total_hours = (
+                (end - period.start) // HOUR for end in (timestamp, period.end)
+            )
+            on_progress(f"replay: {format_local_time(timestamp)}", elapsed_hours, total_hours)
     events = {name: log.end(0) - offsets[name] for name, log in logs.items()}
     return ReplayStepResult(period, events, summarize_responses(responses))
 
@@ -192,12 +194,12 @@ def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
         logs[stream].append(0, [event.row for event in group])
 
 
-def _create_catch_up(stage: DemoContext, logs: Logs) -> CatchUp:
+def _create_catch_up(context: DemoContext, logs: Logs) -> CatchUp:
     """Returns a function that waits for the stream workers to catch up.
 
     Assumes one partition per stream. Raises Unavailable if a worker is not running or times out.
     """
-    ray = connect(stage.cluster())
+    ray = connect(context.cluster())
     from ray.exceptions import GetTimeoutError
 
     actors = {}

@@ -90,8 +90,8 @@ def as_markdown(report: Report) -> str:
     """Formats the report as Markdown."""
     parts = ["# tondo demo", "", f"{report.verdict[:1].upper()}{report.verdict[1:]}."]
     for number, step in enumerate(report.steps, 1):
-        mark = "" if step.held else ", failed"
-        parts += ["", f"## {number}. {step.name} ({step.seconds:.1f} s{mark})", ""]
+        status_suffix = "" if step.held else ", failed"
+        parts += ["", f"## {number}. {step.name} ({step.seconds:.1f} s{status_suffix})", ""]
         parts += [f"- {line}" for line in step.lines]
     return "\n".join([*parts, ""])
 
@@ -119,8 +119,8 @@ def as_table(report: Report, width: int) -> str:
     table = Table("", "step", "seconds", "result", box=box.SIMPLE_HEAD, pad_edge=False)
     table.columns[2].justify = "right"
     for step in report.steps:
-        mark = "[green]✓[/]" if step.held else "[bold red]✗[/]"
-        table.add_row(mark, step.name, f"{step.seconds:.1f}", Text("\n".join(step.lines)))
+        status_icon = "[green]✓[/]" if step.held else "[bold red]✗[/]"
+        table.add_row(status_icon, step.name, f"{step.seconds:.1f}", Text("\n".join(step.lines)))
     text = io.StringIO()
     console = Console(file=text, force_terminal=True, width=width)
     console.print(table)

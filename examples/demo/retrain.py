@@ -130,20 +130,20 @@ class RetrainStepResult(Result):
         )
 
 
-def find_drift(stage: DemoContext) -> DriftStepResult:
+def find_drift(context: DemoContext) -> DriftStepResult:
     """Compares December with the champion's training data, and evaluates the rules."""
-    drift = check_drift(stage.platform, MONITOR, (DECEMBER, NEW_YEAR), stage.advance)
-    decisions = evaluate_rules(stage.platform, drift)
+    drift = check_drift(context.platform, MONITOR, (DECEMBER, NEW_YEAR), context.advance)
+    decisions = evaluate_rules(context.platform, drift)
     return DriftStepResult(
         drift.data(),
         {name: {"kind": type(d).__name__, "why": d.why} for name, d in decisions.items()},
     )
 
 
-def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> RetrainStepResult:
+def retrain(context: DemoContext, drift: DriftStepResult, period: Period) -> RetrainStepResult:
     """Retrains if a rule triggered, while requests continue in the background."""
-    requests = first_requests(stage, period, _REQUEST_COUNT, period.end)
-    events_before = _set_rollout(stage)
+    requests = first_requests(context, period, _REQUEST_COUNT, period.end)
+    events_before = _set_rollout(context)
     reasons = {name: decision["why"] for name, decision in drift.decisions.items()}
     rules = [
         name
@@ -151,20 +151,20 @@ def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> Retra
         if rule_decision["kind"] == Retrain.__name__
     ]
     trained_model = None
-    with open_model(stage.platform, FAMILY) as predict:
+    with open_model(context.platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, requests).start()
         try:
             if rules:
                 reason = run_reason(rules[0], Retrain(reasons[rules[0]]))
                 request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
                 trained_model = parse_training_result(
-                    submit(stage.platform, request, stage.advance)
+                    submit(context.platform, request, context.advance)
                 )
-            champion = wait_until_served(stage)
+            champion = wait_until_served(context)
             traffic.wait_for(champion)
         finally:
             stats = traffic.stop()
-    with stage.platform.catalog() as catalog:
+    with context.platform.catalog() as catalog:
         events = catalog.events("Deployment", DEPLOYMENT)[events_before:]
     return RetrainStepResult(
         why=reasons[rules[0]]
@@ -177,13 +177,15 @@ def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> Retra
     )
 
 
-def _set_rollout(stage: DemoContext) -> int:
+def _set_rollout(context: DemoContext) -> int:
     """Configures a staged rollout and returns the deployment's current event count."""
-    with stage.platform.catalog() as catalog:
+    with context.platform.catalog() as catalog:
         deployment = catalog.get("Deployment", DEPLOYMENT).resource
         events = len(catalog.events("Deployment", DEPLOYMENT))
-    staged = make("Deployment", DEPLOYMENT, {**deployment.spec, "rollout": ROLLOUT})
-    changed = replace(deployment, spec=staged.spec)
-    with control(stage.platform, "tondo demo") as commands:
-        commands.ask("apply", {**apply_arguments([changed], []), "actor": "tondo demo"})
+    staged_deployment = make("Deployment", DEPLOYMENT, {**deployment.spec, "rollout": ROLLOUT})
+    updated_deployment = replace(deployment, spec=staged_deployment.spec)
+    with control(context.platform, "tondo demo") as control_client:
+        control_client.ask(
+            "apply", {**apply_arguments([updated_deployment], []), "actor": "tondo demo"}
+        )
     return events

@@ -58,10 +58,10 @@ class RestartStepResult(Result):
         """Report lines with the restart timings, or the error."""
         if self.problem:
             return (f"no response after the restart: {self.problem}",)
-        goal = "within" if self.answered_s <= _RESTART_GOAL_S else "beyond"
+        verdict = "within" if self.answered_s <= _RESTART_GOAL_S else "beyond"
         return (
             f"version {self.version} responded {self.answered_s:.1f} s after `tondo up` started, "
-            f"{goal} the {_RESTART_GOAL_S:.0f} s target",
+            f"{verdict} the {_RESTART_GOAL_S:.0f} s target",
             f"`tondo down` took {self.down_s:.1f} s",
         )
 
@@ -110,6 +110,6 @@ def restart(stage: DemoContext, period: Period) -> RestartStepResult:
     )
 
 
-def stop(stage: DemoContext) -> StopStepResult:
+def stop(context: DemoContext) -> StopStepResult:
     """Stops the platform; all state stays in the home directory."""
-    return StopStepResult(down(stage.platform, stage.advance))
+    return StopStepResult(down(context.platform, context.advance))

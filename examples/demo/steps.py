@@ -40,13 +40,13 @@ class DemoRunner:
 
     def run(self, name: str, work: Callable[[], R]) -> R:
         """Runs a step and returns its result. Raises Ended if it fails with an error."""
-        started = time.monotonic()
+        start_time = time.monotonic()
         try:
             result = work()
         except Exception as error:
-            self._record(failed_step(name, error, time.monotonic() - started))
+            self._record(failed_step(name, error, time.monotonic() - start_time))
             raise Ended(name) from error
-        seconds, data = time.monotonic() - started, asdict(result)  # type: ignore[call-overload]
+        seconds, data = time.monotonic() - start_time, asdict(result)  # type: ignore[call-overload]
         self._record(Step(name, result.held, result.lines, seconds, data))
         return result
 
@@ -72,40 +72,40 @@ def run_demo(
     """
     if days < 1:
         raise BadInput(f"cannot replay {days} days", "Replay at least one day.")
-    started, runner = time.monotonic(), DemoRunner(tell)
-    stage = DemoContext(platform, days, advance)
-    was_up = platform.cluster() is not None
+    start_time, runner = time.monotonic(), DemoRunner(tell)
+    context = DemoContext(platform, days, advance)
+    was_running = platform.cluster() is not None
     with peak_memory(platform.home.cluster) as peak:
         try:
             with suppress(Ended):
-                _run_steps(stage, runner, quick, retrains)
+                _run_steps(context, runner, quick, retrains)
         finally:
-            if not was_up:
+            if not was_running:
                 with suppress(Ended):
-                    runner.run("platform stopped", lambda: stop(stage))
-    report = Report(tuple(runner.steps), time.monotonic() - started, peak.bytes)
+                    runner.run("platform stopped", lambda: stop(context))
+    report = Report(tuple(runner.steps), time.monotonic() - start_time, peak.bytes)
     write_report(report, platform.home.reports)
     return report
 
 
-def _run_steps(stage: DemoContext, runner: DemoRunner, quick: bool, retrains: bool) -> None:
+def _run_steps(context: DemoContext, runner: DemoRunner, quick: bool, should_retrain: bool) -> None:
     run = runner.run
-    platform = run("platform started", lambda: start(stage))
-    run("definitions applied", lambda: apply_definitions(stage))
-    run("flights ingested", lambda: fill_lake(stage))
-    model = run("model trained and registered", lambda: train_model(stage))
-    run("compared with plain XGBoost", lambda: compare(stage, model))
-    period = run("features materialized", lambda: materialize(stage)).period
-    run("model deployed, first prediction", lambda: serve(stage, platform.began, period))
+    platform = run("platform started", lambda: start(context))
+    run("definitions applied", lambda: apply_definitions(context))
+    run("flights ingested", lambda: fill_lake(context))
+    model = run("model trained and registered", lambda: train_model(context))
+    run("compared with plain XGBoost", lambda: compare(context, model))
+    period = run("features materialized", lambda: materialize(context)).period
+    run("model deployed, first prediction", lambda: serve(context, platform.began, period))
     if quick:
         return
-    run("flights replayed over HTTP", lambda: replay(stage, period))
-    if has_shared_cache(stage):
-        run("every cache used", lambda: exercise_caches(stage, period))
-    run("served features verified", lambda: verify(stage))
-    if not retrains:
+    run("flights replayed over HTTP", lambda: replay(context, period))
+    if has_shared_cache(context):
+        run("every cache used", lambda: exercise_caches(context, period))
+    run("served features verified", lambda: verify(context))
+    if not should_retrain:
         return
-    drift = run("drift checked", lambda: find_drift(stage))
-    run("model retrained under load", lambda: retrain(stage, drift, period))
+    drift = run("drift checked", lambda: find_drift(context))
+    run("model retrained under load", lambda: retrain(context, drift, period))
     if not platform.was_running:
-        run("platform restarted", lambda: restart(stage, period))
+        run("platform restarted", lambda: restart(context, period))

@@ -75,29 +75,29 @@ def open_model(platform: Platform, model: str) -> Iterator[Predict]:
     with open_client(platform) as client:
 
         def predict(body: Body) -> TimedResponse:
-            started = time.perf_counter()
+            start_time = time.perf_counter()
             try:
                 response = client.post(f"/v1/models/{model}/predict", json=body)
             except httpx.HTTPError as error:
                 return TimedResponse(
-                    _elapsed_ms(started), problem=f"{type(error).__name__}: {error}"
+                    _elapsed_ms(start_time), problem=f"{type(error).__name__}: {error}"
                 )
-            return parse_response(response.status_code, response.content, _elapsed_ms(started))
+            return parse_response(response.status_code, response.content, _elapsed_ms(start_time))
 
         yield predict
 
 
-def parse_response(status: int, content: bytes, ms: float) -> TimedResponse:
+def parse_response(status: int, content: bytes, latency_ms: float) -> TimedResponse:
     """Parses an HTTP response."""
     try:
         data = orjson.loads(content)
         if status == 200:
             level, version = data["degradation"]["level"], data["model"]["version"]
-            return TimedResponse(ms, int(version), int(level), data["predictions"][0])
+            return TimedResponse(latency_ms, int(version), int(level), data["predictions"][0])
         problem = f"{status}: {data.get('detail') or data.get('title')}"
     except (orjson.JSONDecodeError, KeyError, TypeError, AttributeError, IndexError):
         problem = f"{status}: {content[:200]!r}"
-    return TimedResponse(ms, problem=problem)
+    return TimedResponse(latency_ms, problem=problem)
 
 
 class BackgroundTraffic:
@@ -122,13 +122,13 @@ class BackgroundTraffic:
         self._thread.join()
         return summarize_responses(self._responses)
 
-    def wait_for(self, version: int, seconds: float = 15.0) -> None:
+    def wait_for(self, version: int, timeout_s: float = 15.0) -> None:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + timeout_s
         while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
-            recent = self._responses[-_MIN_CONSECUTIVE:]
-            if len(recent) == _MIN_CONSECUTIVE and all(
-                response.version == version for response in recent
+            recent_responses = self._responses[-_MIN_CONSECUTIVE:]
+            if len(recent_responses) == _MIN_CONSECUTIVE and all(
+                response.version == version for response in recent_responses
             ):
                 return
 
@@ -138,5 +138,5 @@ class BackgroundTraffic:
             self._stop.wait(self._interval_s)
 
 
-def _elapsed_ms(started: float) -> float:
-    return (time.perf_counter() - started) * 1e3
+def _elapsed_ms(start_time: float) -> float:
+    return (time.perf_counter() - start_time) * 1e3

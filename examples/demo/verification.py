@@ -36,26 +36,32 @@ class VerifyStepResult(Result):
     @property
     def lines(self) -> tuple[str, ...]:
         """Report lines with the mismatch counts and the stream lag."""
-        gap = ", ".join(f"{name} {value / 1e3:,.1f} ms" for name, value in self.gap.items())
+        lag_summary = ", ".join(f"{name} {value / 1e3:,.1f} ms" for name, value in self.gap.items())
         return (
             f"{self.values:,} feature values from {self.rows:,} predictions recomputed offline: "
             f"{self.mismatches} mismatches",
             f"{self.differences_at_q:,} values would differ if in-flight events were included",
-            *([f"time from the last processed event to the request: {gap}"] if gap else []),
+            *(
+                [f"time from the last processed event to the request: {lag_summary}"]
+                if lag_summary
+                else []
+            ),
         )
 
 
-def verify(stage: DemoContext) -> VerifyStepResult:
+def verify(context: DemoContext) -> VerifyStepResult:
     """Commits streams and the prediction log to the lake, then runs ``tondo features check``."""
-    stage.advance("writing streams and predictions to the lake", 0, 0)
-    library = stage.platform.library()
-    landed = online_jobs.flush_to_lake(stage.platform, library)
+    context.advance("writing streams and predictions to the lake", 0, 0)
+    library = context.platform.library()
+    committed_rows = online_jobs.flush_to_lake(context.platform, library)
     return parse_check_result(
-        served_check.check(stage.platform, library, SERVICE, stage.advance), landed
+        served_check.check(context.platform, library, SERVICE, context.advance), committed_rows
     )
 
 
-def parse_check_result(check: Mapping[str, Any], landed: Mapping[str, int]) -> VerifyStepResult:
+def parse_check_result(
+    check: Mapping[str, Any], committed_rows: Mapping[str, int]
+) -> VerifyStepResult:
     """Converts the output of ``tondo features check`` to a step result."""
     return VerifyStepResult(
         rows=int(check["rows"]),
@@ -63,5 +69,5 @@ def parse_check_result(check: Mapping[str, Any], landed: Mapping[str, int]) -> V
         mismatches=int(check["mismatches"]),
         differences_at_q=int(check["differences_at_q"]),
         gap={name: float(value) for name, value in check["gap"].items() if value is not None},
-        landed=landed,
+        landed=committed_rows,
     )

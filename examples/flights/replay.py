@@ -97,9 +97,9 @@ def _read_requests(folder: Path, start: int, end: int) -> Iterator[Event | Reque
 
 
 def _read_events(folder: Path, stream: str, start: int, end: int) -> Iterator[Event | Request]:
-    known_at = STREAMS[stream]
-    for row in _read_rows(folder / f"{stream}.parquet", known_at, start, end):
-        yield Event(row[known_at], stream, row)
+    time_column = STREAMS[stream]
+    for row in _read_rows(folder / f"{stream}.parquet", time_column, start, end):
+        yield Event(row[time_column], stream, row)
 
 
 def _read_rows(path: Path, time: str, start: int, end: int) -> list[dict[str, Any]]:

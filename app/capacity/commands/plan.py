@@ -80,7 +80,7 @@ def capacity(
     with usage():
         measurements, price_table = load_measurements(measured), load_prices(prices)
         retention_days = read_duration(retention) / 86_400e6
-    load = Workload(
+    workload = Workload(
         predictions_per_s=predictions_per_s,
         features=features,
         views=views or min(features, math.ceil(features * BENCHMARK_VIEWS / BENCHMARK_FEATURES)),
@@ -96,58 +96,63 @@ def capacity(
         availability=availability,
         node_availability=node_availability,
     )
-    plan = make_plan(load, measurements, price_table, settings)
+    plan = make_plan(workload, measurements, price_table, settings)
     show_one(
-        _plan_to_json(load, plan, price_table.currency),
+        _plan_to_json(workload, plan, price_table.currency),
         Output.json if json else output,
-        lambda: "\n".join(lines(load, plan, price_table)),
+        lambda: "\n".join(lines(workload, plan, price_table)),
     )
 
 
-def _plan_to_json(load: Workload, plan: Plan, currency: str) -> CapacityPlan:
+def _plan_to_json(workload: Workload, plan: Plan, currency: str) -> CapacityPlan:
     """Converts a plan to its JSON representation."""
     reads = plan.replicas.reads
     return {
         "load": {
-            "predictions_per_s": load.predictions_per_s,
-            "features": load.features,
-            "views": load.views,
-            "entities": load.entities,
-            "exponent": load.exponent,
-            "hit_rate": load.hit_rate,
-            "models": load.models,
-            "model_bytes": load.model_bytes,
-            "log_rate": load.log_rate,
-            "events_per_s": load.events_per_s,
-            "event_bytes": load.event_bytes,
-            "retention_days": load.retention_days,
-            "availability": load.availability,
-            "node_availability": load.node_availability,
+            "predictions_per_s": workload.predictions_per_s,
+            "features": workload.features,
+            "views": workload.views,
+            "entities": workload.entities,
+            "exponent": workload.exponent,
+            "hit_rate": workload.hit_rate,
+            "models": workload.models,
+            "model_bytes": workload.model_bytes,
+            "log_rate": workload.log_rate,
+            "events_per_s": workload.events_per_s,
+            "event_bytes": workload.event_bytes,
+            "retention_days": workload.retention_days,
+            "availability": workload.availability,
+            "node_availability": workload.node_availability,
         },
         "replicas": {"number": plan.replicas.number, "cpu_us": round(plan.replicas.cpu_us, 1)},
         "reads": {
             "replica_cache_hit_rate": round(1 - reads.cache.missing, 4),
-            "redis_per_s": round(load.predictions_per_s * reads.cache.read_by),
-            "cassandra_per_s": round(load.predictions_per_s * reads.store.read_by),
+            "redis_per_s": round(workload.predictions_per_s * reads.cache.read_by),
+            "cassandra_per_s": round(workload.predictions_per_s * reads.store.read_by),
         },
         "nodes": [
             {
-                "kind": nodes.kind,
-                "number": nodes.number,
-                "spare": nodes.spare,
-                "cpus": nodes.cpus,
-                "bytes": nodes.bytes,
-                "decided_by": nodes.decided_by,
+                "kind": node_group.kind,
+                "number": node_group.number,
+                "spare": node_group.spare,
+                "cpus": node_group.cpus,
+                "bytes": node_group.bytes,
+                "decided_by": node_group.decided_by,
                 "monthly": cost,
             }
-            for nodes, cost in zip(plan.nodes, plan.monthly, strict=True)
+            for node_group, cost in zip(plan.nodes, plan.monthly, strict=True)
         ],
         "storage": {"bytes": round(plan.storage_bytes), "monthly": plan.storage_monthly},
         "monthly": plan.total,
         "currency": currency,
         "limits": [
-            {"part": limit.part, "load": limit.load, "why": limit.why, "then": limit.then}
-            for limit in plan.limits
+            {
+                "part": bottleneck.part,
+                "load": bottleneck.load,
+                "why": bottleneck.why,
+                "then": bottleneck.then,
+            }
+            for bottleneck in plan.limits
         ],
         "measured": [
             {"name": measurement.name, "value": measurement.value, "source": measurement.source}

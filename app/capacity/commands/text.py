@@ -54,9 +54,9 @@ def _format_table(
     yield from align_columns([[name, *columns], *rows])
 
 
-def _read_load_rows(load: Workload, plan: Plan) -> list[list[str]]:
+def _read_load_rows(workload: Workload, plan: Plan) -> list[list[str]]:
     cache, store = plan.replicas.reads.cache, plan.replicas.reads.store
-    rate = load.predictions_per_s
+    rate = workload.predictions_per_s
     return [
         ["replica caches", f"{1 - cache.missing:.1%}", _UNKNOWN],
         ["Redis", f"{cache.missing - store.missing:.1%}", f"{rate * cache.read_by:,.0f}"],
@@ -78,8 +78,10 @@ def _format_requirements(nodes: NodeGroup) -> str:
     return ", ".join([*parts, *([_format_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
 
 
-def _format_utilization(load: float) -> str:
-    return f"{load:.0%}" if load < _MAX_LOAD_AS_PERCENT else f"{load:,.0f} times"
+def _format_utilization(utilization: float) -> str:
+    return (
+        f"{utilization:.0%}" if utilization < _MAX_LOAD_AS_PERCENT else f"{utilization:,.0f} times"
+    )
 
 
 def _format_price(cost: float | None, prices: Prices) -> str:

@@ -17,8 +17,8 @@ def hit_probability(rates: Array, ttl_s: Any) -> Array:
 
     An entry expires after ``ttl_s`` and is reloaded by the next read: λT ÷ (1 + λT).
     """
-    expected = rates * ttl_s
-    probabilities: Array = expected / (1 + expected)
+    expected_requests = rates * ttl_s
+    probabilities: Array = expected_requests / (1 + expected_requests)
     return probabilities
 
 
@@ -36,15 +36,15 @@ class Popularity:
     @classmethod
     def zipf(cls, entities: int, exponent: float) -> Self:
         """Builds a distribution in which the n-th entity has weight n^-exponent."""
-        singles = np.arange(1, min(entities, _UNGROUPED_ENTITIES) + 1, dtype=float)
-        ends = np.geomspace(
+        ungrouped_ranks = np.arange(1, min(entities, _UNGROUPED_ENTITIES) + 1, dtype=float)
+        bucket_ends = np.geomspace(
             _UNGROUPED_ENTITIES, max(entities, _UNGROUPED_ENTITIES), _GROUPS
         ).round()
-        edges = np.unique(ends) + 0.5
+        edges = np.unique(bucket_ends) + 0.5
         counts = np.diff(edges)
-        sums = _integral(edges[1:], exponent) - _integral(edges[:-1], exponent)
-        weights = np.concatenate([singles**-exponent, sums / counts])
-        counts = np.concatenate([np.ones_like(singles), counts])
+        bucket_weights = _integral(edges[1:], exponent) - _integral(edges[:-1], exponent)
+        weights = np.concatenate([ungrouped_ranks**-exponent, bucket_weights / counts])
+        counts = np.concatenate([np.ones_like(ungrouped_ranks), counts])
         return cls(weights / (weights * counts).sum(), counts)
 
     def hit_rate(self, rate: float, ttl_s: float) -> float:

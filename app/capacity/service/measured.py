@@ -54,14 +54,14 @@ def load_measurements(file: Path | None = None) -> Measurements:
     overrides: dict[str, BenchmarkValue] = {}
     for report in _read_reports(file):
         overrides |= _extract_measurements(report, file.name)
-    common = overrides.keys() & defaults.keys()
-    if not common:
+    common_names = overrides.keys() & defaults.keys()
+    if not common_names:
         benchmarks = ", ".join(sorted({name.partition(".")[0] for name in defaults}))
         raise BadInput(
             f"{file} contains no usable measurements",
             f"Pass a report from one of these benchmarks: {benchmarks}.",
         )
-    return Measurements(defaults | {name: overrides[name] for name in common})
+    return Measurements(defaults | {name: overrides[name] for name in common_names})
 
 
 def _read_reports(file: Path) -> list[Mapping[str, Any]]:

@@ -39,88 +39,103 @@ class NodeGroup:
 
 
 def serving_nodes(
-    load: Workload,
+    workload: Workload,
     replicas: ReplicaEstimate,
     benchmarks: Measurements,
     prices: Prices,
     object_store_bytes: int,
 ) -> NodeGroup:
     """Sizes serving nodes at one core per replica or worker, plus one for HAProxy and Ray."""
-    node, workers = prices.nodes["serving"], _count_stream_workers(load, benchmarks)
-    processes = replicas.number + workers
+    node, worker_count = prices.nodes["serving"], _count_stream_workers(workload, benchmarks)
+    process_count = replicas.number + worker_count
     process_bytes = benchmarks["serving.replica_memory_bytes"]
-    process_bytes += load.models * load.model_bytes / replicas.number
+    process_bytes += workload.models * workload.model_bytes / replicas.number
     idle_bytes = benchmarks["demo.idle_memory_bytes"] + object_store_bytes
     proxied_per_s = TARGET_LOAD * 1e6 / benchmarks["serving.haproxy_cpu_us_per_prediction"]
     max_processes = {
         "CPU": node.cpus - 1.0,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
-        "HAProxy (one thread per node)": proxied_per_s * replicas.number / load.predictions_per_s,
+        "HAProxy (one thread per node)": proxied_per_s
+        * replicas.number
+        / workload.predictions_per_s,
     }
     reason = min(max_processes, key=lambda name: max_processes[name])
-    node_count = math.ceil(processes / max(1, math.floor(max_processes[reason])))
-    spare = spare_node_count(node_count, load.node_availability, load.availability)
-    text = f"{reason}: {replicas.number:,} replicas, {workers:,} stream workers"
+    node_count = math.ceil(process_count / max(1, math.floor(max_processes[reason])))
+    spare_count = spare_node_count(node_count, workload.node_availability, workload.availability)
+    text = f"{reason}: {replicas.number:,} replicas, {worker_count:,} stream workers"
     return NodeGroup(
-        "serving", node_count + spare, spare, processes, processes * process_bytes, text
+        "serving",
+        node_count + spare_count,
+        spare_count,
+        process_count,
+        process_count * process_bytes,
+        text,
     )
 
 
-def _count_stream_workers(load: Workload, benchmarks: Measurements) -> int:
+def _count_stream_workers(workload: Workload, benchmarks: Measurements) -> int:
     """Returns the number of stream workers needed, at one core each."""
-    if not load.events_per_s:
+    if not workload.events_per_s:
         return 0
-    return math.ceil(load.events_per_s / (TARGET_LOAD * benchmarks["stream.events_per_cpu_s_json"]))
+    return math.ceil(
+        workload.events_per_s / (TARGET_LOAD * benchmarks["stream.events_per_cpu_s_json"])
+    )
 
 
 def cache_nodes(
-    load: Workload,
+    workload: Workload,
     replicas: ReplicaEstimate,
     popularity: Popularity,
     benchmarks: Measurements,
     prices: Prices,
 ) -> NodeGroup:
     """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
-    cells = load.views * popularity.held(load.predictions_per_s, SHARED_CACHE_S)
-    size = cells * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
-    cpus = load.predictions_per_s * replicas.reads.cache.server_us / 1e6
-    memory = size / (prices.nodes["redis"].memory_gb * GB)
-    return _size_group("redis", {"CPU": cpus / TARGET_LOAD, "memory": memory}, cpus, size)
+    cell_count = workload.views * popularity.held(workload.predictions_per_s, SHARED_CACHE_S)
+    size = cell_count * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
+    cpus = workload.predictions_per_s * replicas.reads.cache.server_us / 1e6
+    nodes_for_memory = size / (prices.nodes["redis"].memory_gb * GB)
+    return _size_group("redis", {"CPU": cpus / TARGET_LOAD, "memory": nodes_for_memory}, cpus, size)
 
 
 def store_nodes(
-    load: Workload, replicas: ReplicaEstimate, benchmarks: Measurements, prices: Prices
+    workload: Workload, replicas: ReplicaEstimate, benchmarks: Measurements, prices: Prices
 ) -> NodeGroup:
     """Sizes Cassandra, with enough replicas to meet the availability target.
 
     Assumes that each quorum member bears the full cost of a read, and each replica the full cost of
     a write.
     """
-    node, number = (
+    node, replication = (
         prices.nodes["cassandra"],
-        replication_factor(load.node_availability, load.availability),
+        replication_factor(workload.node_availability, workload.availability),
     )
-    read_us = load.predictions_per_s * replicas.reads.store.server_us * (number // 2 + 1)
-    write_us = load.events_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
-    cpus = (read_us + write_us * number) / 1e6
+    read_us = workload.predictions_per_s * replicas.reads.store.server_us * (replication // 2 + 1)
+    write_us = (
+        workload.events_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
+    )
+    cpus = (read_us + write_us * replication) / 1e6
     # The benchmark measured five aggregations. Scale linearly for larger views.
-    scale = max(1.0, load.features / load.views / _BENCHMARK_AGGREGATIONS)
+    scale = max(1.0, workload.features / workload.views / _BENCHMARK_AGGREGATIONS)
     entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
-    size = load.entities * load.views * entity_bytes * _VERSIONS_PER_VIEW * number
+    size = workload.entities * workload.views * entity_bytes * _VERSIONS_PER_VIEW * replication
     nodes_by_resource = {
         "CPU": cpus / TARGET_LOAD / node.cpus,
         "disk": size / _usable_disk_bytes(node),
     }
-    return _size_group("cassandra", nodes_by_resource | {f"{number} copies": number}, cpus, size)
+    return _size_group(
+        "cassandra", nodes_by_resource | {f"{replication} copies": replication}, cpus, size
+    )
 
 
-def log_nodes(load: Workload, prices: Prices) -> NodeGroup:
+def log_nodes(workload: Workload, prices: Prices) -> NodeGroup:
     """Sizes Kafka by disk space. Broker CPU usage was not measured."""
-    number = replication_factor(load.node_availability, load.availability)
-    size = load.events_per_s * load.event_bytes * load.retention_days * DAY_S * number
+    replication = replication_factor(workload.node_availability, workload.availability)
+    size = (
+        workload.events_per_s * workload.event_bytes * workload.retention_days * DAY_S * replication
+    )
     nodes_by_resource = {
         "disk": size / _usable_disk_bytes(prices.nodes["kafka"]),
-        f"{number} copies": number,
+        f"{replication} copies": replication,
     }
     return _size_group("kafka", nodes_by_resource, 0, size)
 
@@ -161,7 +176,7 @@ def spare_node_count(required_nodes: int, uptime: float, availability: float) ->
 
 def replication_factor(uptime: float, availability: float) -> int:
     """Returns the smallest odd replication factor (3 or more) that meets the target."""
-    number = 3
-    while cluster_availability(number, number // 2 + 1, uptime) < availability:
-        number += 2
-    return number
+    factor = 3
+    while cluster_availability(factor, factor // 2 + 1, uptime) < availability:
+        factor += 2
+    return factor

@@ -64,55 +64,66 @@ class Plan:
         return sum(known_costs) if len(known_costs) == len(costs) else None
 
 
-def make_plan(load: Workload, benchmarks: Measurements, prices: Prices, settings: Settings) -> Plan:
+def make_plan(
+    workload: Workload, benchmarks: Measurements, prices: Prices, settings: Settings
+) -> Plan:
     """Plans capacity for peak load, at no more than 60% utilization."""
-    popularity = Popularity.zipf(load.entities, load.exponent)
-    replicas = plan_replicas(load, popularity, benchmarks, settings.serving.model_bytes)
-    serving = serving_nodes(load, replicas, benchmarks, prices, settings.ray.object_store_bytes)
+    popularity = Popularity.zipf(workload.entities, workload.exponent)
+    replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes)
+    serving_group = serving_nodes(
+        workload, replicas, benchmarks, prices, settings.ray.object_store_bytes
+    )
     nodes = [
         NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
-        serving,
-        cache_nodes(load, replicas, popularity, benchmarks, prices),
-        store_nodes(load, replicas, benchmarks, prices),
-        *([log_nodes(load, prices)] if load.events_per_s else []),
+        serving_group,
+        cache_nodes(workload, replicas, popularity, benchmarks, prices),
+        store_nodes(workload, replicas, benchmarks, prices),
+        *([log_nodes(workload, prices)] if workload.events_per_s else []),
     ]
-    cpu_hour = settings.training.cpu_hour_price
+    cpu_hour_price = settings.training.cpu_hour_price
     log_bytes_per_s = (
-        load.predictions_per_s * load.log_rate * benchmarks["writers.prediction_bytes"]
+        workload.predictions_per_s * workload.log_rate * benchmarks["writers.prediction_bytes"]
     )
     storage_bytes = (
-        (log_bytes_per_s + load.events_per_s * load.event_bytes) * load.retention_days * DAY_S
+        (log_bytes_per_s + workload.events_per_s * workload.event_bytes)
+        * workload.retention_days
+        * DAY_S
     )
     price = prices.storage_gb_month
     return Plan(
         replicas=replicas,
         nodes=nodes,
-        monthly=[prices.monthly(each.kind, each.number, cpu_hour) for each in nodes],
+        monthly=[prices.monthly(group.kind, group.number, cpu_hour_price) for group in nodes],
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
-        limits=_find_bottlenecks(load, replicas, serving.number, benchmarks, settings.serving),
+        limits=_find_bottlenecks(
+            workload, replicas, serving_group.number, benchmarks, settings.serving
+        ),
         measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
 
 
 def _find_bottlenecks(
-    load: Workload,
+    workload: Workload,
     replicas: ReplicaEstimate,
-    nodes: int,
+    node_count: int,
     benchmarks: Measurements,
     settings: ServingSettings,
 ) -> list[Bottleneck]:
     """Returns the bottlenecks, highest utilization first."""
-    rate, ports = load.predictions_per_s, settings.last_replica_port - settings.first_replica_port
-    writer_load = rate * load.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
-    limits = [
+    rate, port_count = (
+        workload.predictions_per_s,
+        settings.last_replica_port - settings.first_replica_port,
+    )
+    writer_load = rate * workload.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
+    bottlenecks = [
         Bottleneck(
             "the prediction writer", writer_load, "one process commits all prediction logs",
-            f"Set serving.log_rate to {_format_floor(load.log_rate / writer_load)} or less."
+            f"Set serving.log_rate to {_format_floor(workload.log_rate / writer_load)} or less."
             if writer_load else "",
         ),
         Bottleneck(
-            "the event writer", load.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
+            "the event writer", workload.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
             "one process appends all events that are sent over HTTP",
             "Send events to several installations.",
         ),
@@ -121,7 +132,7 @@ def _find_bottlenecks(
             "Redis uses one core", "Point online.cache_redis_url to a Redis Cluster.",
         ),
         Bottleneck(
-            "the ports of replicas", replicas.number / (ports + 1),
+            "the ports of replicas", replicas.number / (port_count + 1),
             "each replica needs a port, starting at serving.first_replica_port",
             "Set serving.last_replica_port.",
         ),
@@ -132,12 +143,12 @@ def _find_bottlenecks(
             _SPLIT_HINT,
         ),
         Bottleneck(
-            "the nodes of a Ray cluster", nodes / _MAX_RAY_NODES,
+            "the nodes of a Ray cluster", node_count / _MAX_RAY_NODES,
             f"Ray is tested with up to {_MAX_RAY_NODES:,} nodes",
             _SPLIT_HINT,
         ),
     ]  # fmt: skip
-    return sorted(limits, key=lambda limit: -limit.load)
+    return sorted(bottlenecks, key=lambda bottleneck: -bottleneck.load)
 
 
 def _format_floor(number: float) -> str:

@@ -51,20 +51,20 @@ class ReplicaEstimate:
 
 
 def plan_replicas(
-    load: Workload, popularity: Popularity, benchmarks: Measurements, model_bytes: int
+    workload: Workload, popularity: Popularity, benchmarks: Measurements, model_bytes: int
 ) -> ReplicaEstimate:
     """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
 
     Adding replicas lowers each local cache's hit rate, so the count is raised until it converges.
     Each replica has ``model_bytes`` of memory for models.
     """
-    min_replicas = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
-    base, replica_count = _prediction_cpu_us(load, benchmarks), min_replicas
+    min_replicas = max(1, math.ceil(workload.models * workload.model_bytes / model_bytes))
+    base_cpu_us, replica_count = _prediction_cpu_us(workload, benchmarks), min_replicas
     for _ in range(_MAX_ITERATIONS):
-        reads = plan_reads(load, popularity, benchmarks, replica_count)
-        cpu_us = base + reads.cache.client_us + reads.store.client_us
+        reads = plan_reads(workload, popularity, benchmarks, replica_count)
+        cpu_us = base_cpu_us + reads.cache.client_us + reads.store.client_us
         required_count = max(
-            min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD)
+            min_replicas, math.ceil(workload.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD)
         )
         if required_count <= replica_count:
             break
@@ -72,44 +72,51 @@ def plan_replicas(
     return ReplicaEstimate(replica_count, cpu_us, reads)
 
 
-def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
+def _prediction_cpu_us(workload: Workload, benchmarks: Measurements) -> float:
     """Estimates CPU time per prediction (µs) when all features hit the replica cache.
 
     For requests smaller than the benchmark's, only the feature lookup is scaled down. For larger
     requests, the total is scaled up, which gives an upper bound.
     """
     total_us = benchmarks["serving.replicas_cpu_us_per_prediction"]
-    scale = max(load.features / BENCHMARK_FEATURES, load.views / BENCHMARK_VIEWS)
+    scale = max(workload.features / BENCHMARK_FEATURES, workload.views / BENCHMARK_VIEWS)
     if scale >= 1:
         return total_us * scale
     return total_us - benchmarks["serving.steps_us.features"] * (1 - scale)
 
 
 def plan_reads(
-    load: Workload, popularity: Popularity, benchmarks: Measurements, replicas: float
+    workload: Workload, popularity: Popularity, benchmarks: Measurements, replicas: float
 ) -> ReadLoad:
     """Estimates shared cache and store reads for the given number of replicas."""
-    rate, total_hit_rate = load.predictions_per_s, load.hit_rate
+    rate, total_hit_rate = workload.predictions_per_s, workload.hit_rate
     if total_hit_rate is None:
         total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_S)
     local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
     return ReadLoad(
         cache=_estimate_tier(
-            "online-store.redis_cache", load.views, 1 - local_hit_rate, benchmarks
+            "online-store.redis_cache", workload.views, 1 - local_hit_rate, benchmarks
         ),
-        store=_estimate_tier("online-store.cassandra", load.views, 1 - total_hit_rate, benchmarks),
+        store=_estimate_tier(
+            "online-store.cassandra", workload.views, 1 - total_hit_rate, benchmarks
+        ),
     )
 
 
-def _estimate_tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> TierLoad:
+def _estimate_tier(
+    name: str, view_count: int, miss_rate: float, benchmarks: Measurements
+) -> TierLoad:
     """Estimates a tier's load, assuming independent misses and a linear cost per view."""
-    read_fraction = 1 - (1 - miss_rate) ** views
+    read_fraction = 1 - (1 - miss_rate) ** view_count
 
-    def cost(side: str) -> float:
+    def estimate_cpu_us(side: str) -> float:
         one_view_us, five_views_us = (
             benchmarks[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views")
         )
         per_view_us = max(0.0, (five_views_us - one_view_us) / (_MAX_VIEWS - _MIN_VIEWS))
-        return max(0.0, one_view_us - per_view_us) * read_fraction + per_view_us * views * miss_rate
+        return (
+            max(0.0, one_view_us - per_view_us) * read_fraction
+            + per_view_us * view_count * miss_rate
+        )
 
-    return TierLoad(miss_rate, read_fraction, cost("client"), cost("server"))
+    return TierLoad(miss_rate, read_fraction, estimate_cpu_us("client"), estimate_cpu_us("server"))

@@ -59,16 +59,23 @@ def deploy(
     for row in installation.overview()["needed"]:
         if row["kind"] == "Platform":
             raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
-    applied = installation.apply(project)
-    changes = applied["changes"]
+    apply_result = installation.apply(project)
+    changes = apply_result["changes"]
     if any(change["action"] != "unchanged" for change in changes):
         say(f"tondo apply {project} --yes")
     transcript = _Transcript(say)
-    transcript.read(applied)
+    transcript.read(apply_result)
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
-    loads = [_ingest(installation, project, source, transcript) for source in names["Source"]]
-    stale = [view for load in loads if load for view in load.get("toMaterialize", ())]
-    tables = [load["table"] for load in loads if load]
+    ingest_results = [
+        _ingest(installation, project, source, transcript) for source in names["Source"]
+    ]
+    stale_views = [
+        view
+        for ingest_result in ingest_results
+        if ingest_result
+        for view in ingest_result.get("toMaterialize", ())
+    ]
+    tables = [ingest_result["table"] for ingest_result in ingest_results if ingest_result]
     models = [
         _ensure_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]
     ]
@@ -80,8 +87,8 @@ def deploy(
         separator = ":" if isinstance(spec.reference, int) else "@"
         version = installation.model(f"{spec.family}{separator}{spec.reference}")
         transcript.read({}, version.get("trainingRemarks", ()))
-        stale += installation.offline_views(version["service"])
-    for view in dict.fromkeys(stale):
+        stale_views += installation.offline_views(version["service"])
+    for view in dict.fromkeys(stale_views):
         say(f"tondo features materialize {view}")
         transcript.read(installation.materialize(view))
     for name in names["Deployment"]:

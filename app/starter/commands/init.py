@@ -135,11 +135,13 @@ def init(
         say(f"  {command}")
 
 
-def _ask(question: str, answers: Sequence[str]) -> str:
+def _ask(question: str, choices: Sequence[str]) -> str:
     """Prompts the user and returns the reply, or "" if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return ""
-    note("\n".join([question, *(f"  {number} {each}" for number, each in enumerate(answers, 1))]))
+    note(
+        "\n".join([question, *(f"  {number} {choice}" for number, choice in enumerate(choices, 1))])
+    )
     text = sys.stdin.readline().strip()
-    is_number = text.isdecimal() and 0 < int(text) <= len(answers)
-    return answers[int(text) - 1] if is_number else text
+    is_number = text.isdecimal() and 0 < int(text) <= len(choices)
+    return choices[int(text) - 1] if is_number else text

@@ -18,14 +18,14 @@ HEADING = "The score relies on these assumptions, which cannot be verified from 
 
 
 def column_assumptions(
-    main: Table,
+    main_table: Table,
     inputs: Sequence[str],
     views: Sequence[History | Facts],
-    related: LinkedViews,
+    linked_views: LinkedViews,
     screening: Screening,
 ) -> Iterator[str]:
     """Yields the assumptions about a model's input columns, each with a remedy."""
-    top_columns = _strongest_columns(main, inputs, related, screening)
+    top_columns = _strongest_columns(main_table, inputs, linked_views, screening)
     if inputs:
         label = screening.evidence.outcome.column.name
         names = [name for name in top_columns if name in inputs]
@@ -41,7 +41,7 @@ def column_assumptions(
             "or remove the table from --data."
         )
     timed_views = {
-        view.table.name: view for view in views if view.time and view.table.name != main.name
+        view.table.name: view for view in views if view.time and view.table.name != main_table.name
     }
     yield from map(_final_values_assumption, timed_views.values())
 
@@ -83,12 +83,12 @@ def label_assumption(
 
 
 def _strongest_columns(
-    main: Table, inputs: Sequence[str], related: LinkedViews, screening: Screening
+    main_table: Table, inputs: Sequence[str], linked_views: LinkedViews, screening: Screening
 ) -> list[str]:
     evidence = screening.evidence
-    columns = {name: take(main.columns[name], evidence.rows) for name in inputs}
-    for (index, name), column in related.looked_up.items():
-        label = screening.label(related.facts[index].table.name, name)
+    columns = {name: take(main_table.columns[name], evidence.rows) for name in inputs}
+    for (index, name), column in linked_views.looked_up.items():
+        label = screening.label(linked_views.facts[index].table.name, name)
         if label not in screening.left_out:
             columns.setdefault(label, column)
     values = {name: numbers(column) for name, column in columns.items()}

@@ -19,13 +19,13 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     """Returns the applicable weekday, hour and month expressions, keyed by name."""
     zone = table.local_zone or table.format.zone or "UTC"
     timestamps = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
-    local = np.asarray(pc.local_timestamp(timestamps).cast(pa.int64()))
-    local = local[is_plausible(local)]
+    local_times = np.asarray(pc.local_timestamp(timestamps).cast(pa.int64()))
+    local_times = local_times[is_plausible(local_times)]
     period = stamped_period(table.columns[time], zone)
     parts = ["weekday"] if period in ("", "day") else []
-    if len(np.unique(local // HOUR % 24)) > 1:
+    if len(np.unique(local_times // HOUR % 24)) > 1:
         parts.append("hour")
-    if local.max() - local.min() > 365 * DAY and period != "year":
+    if local_times.max() - local_times.min() > 365 * DAY and period != "year":
         parts.append("month")
     time_expression = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
     return {part: f"{time_expression}.{part}()" for part in parts}

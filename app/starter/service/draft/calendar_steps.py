@@ -35,43 +35,45 @@ def step_lengths(table: Table, key: Sequence[str], time: str) -> Floats:
     return np.asarray(lengths[lengths > 0])
 
 
-def steady_lag(lengths: Floats, ahead: int) -> int:
-    """Returns a lag of at least ``ahead`` (µs) that always spans the same number of steps."""
+def steady_lag(lengths: Floats, horizon: int) -> int:
+    """Returns a lag of at least ``horizon`` (µs) that always spans the same number of steps."""
     if not (step := _months_per_step(lengths) * _MONTH):
-        return ahead
+        return horizon
     has_fixed_dates = np.quantile(_deviations(lengths), 0.99) <= _FEBRUARY_SHORTFALL
-    steps = round(ahead / step)
-    if not steps or abs(ahead - steps * step) > (_SLACK if has_fixed_dates else _WEEKDAY_SLACK):
-        return ahead
+    steps = round(horizon / step)
+    if not steps or abs(horizon - steps * step) > (_SLACK if has_fixed_dates else _WEEKDAY_SLACK):
+        return horizon
     return _whole_days((steps + 0.5) * step)
 
 
-def with_steady_windows(history: History, main: Table, time: str, lag: int) -> History:
+def with_steady_windows(history: History, main_table: Table, time: str, lag: int) -> History:
     """Moves window boundaries midway between rows if both tables use calendar intervals."""
     if not history.windows:
         return history
     months = _months_per_step(step_lengths(history.table, history.keys, history.time))
     if not months:
         return history
-    lengths = step_lengths(main, history.columns, time)
+    lengths = step_lengths(main_table, history.columns, time)
     if not len(lengths):  # each entity is predicted once
-        lengths = np.diff(np.unique(main.columns[time].times)).astype(np.float64)
+        lengths = np.diff(np.unique(main_table.columns[time].times)).astype(np.float64)
     if not (main_months := _months_per_step(lengths)):
         return history
     step, shared_step = months * _MONTH, math.gcd(months, main_months) * _MONTH
-    to_middle = shared_step / 2 - lag % shared_step
+    midpoint_offset = shared_step / 2 - lag % shared_step
     counts = dict.fromkeys(max(1, round(window / step)) for window in history.windows)
-    return replace(history, windows=[_whole_days(count * step + to_middle) for count in counts])
+    return replace(
+        history, windows=[_whole_days(count * step + midpoint_offset) for count in counts]
+    )
 
 
 def _months_per_step(lengths: Floats) -> int:
     """Returns the typical row interval in months, or 0 if it is not whole calendar months."""
-    is_whole = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
-    if not len(lengths) or is_whole.mean() < _NEARLY_ALL:
+    is_whole_months = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
+    if not len(lengths) or is_whole_months.mean() < _NEARLY_ALL:
         return 0
     if 28 <= np.gcd.reduce(np.rint(lengths / DAY).astype(np.int64)) < 365:
         return 0
-    return int(np.bincount(np.rint(lengths[is_whole] / _MONTH).astype(np.int64)).argmax())
+    return int(np.bincount(np.rint(lengths[is_whole_months] / _MONTH).astype(np.int64)).argmax())
 
 
 def _deviations(lengths: Floats) -> Floats:

@@ -131,100 +131,108 @@ class Choices:
 
 def choose_features_and_split(
     tables: Sequence[Table],
-    predicted: ColumnName,
-    ahead: int,
-    times: TimeChoice,
+    label_column: ColumnName,
+    horizon: int,
+    time_choice: TimeChoice,
     guidance: Guidance,
 ) -> Choices:
     """Chooses the features and the split from the data and the user's options.
 
     Raises BadInput if the data is ambiguous. The hint names the option that resolves it.
     """
-    name, label = predicted
-    links = find_links(tables, predicted, guidance)
+    name, label = label_column
+    links = find_links(tables, label_column, guidance)
     # In a forecast, --key store,item names a series, and says nothing about how items are numbered.
-    tenants = Tenants(tables, links, predicted, replace(guidance, key=()) if ahead else guidance)
-    key_notes = unnamed_keys(tables, links, predicted, guidance)
+    tenants = Tenants(
+        tables, links, label_column, replace(guidance, key=()) if horizon else guidance
+    )
+    key_notes = unnamed_keys(tables, links, label_column, guidance)
     key = [*((name, column) for column in guidance.key), *guidance.ids, *key_notes]
     key += [(t, column) for t, each in links.tenants for column in links.whole_key(t, each)]
-    tables, retyped = with_key_types(tables, links, key, predicted)
+    tables, type_changes = with_key_types(tables, links, key, label_column)
     routes = find_routes(tables, name, links, {*links.columns(), *key}, guidance.keep)
-    for table, change in retyped.items():
+    for table, change in type_changes.items():
         routes.changes.setdefault(table, []).insert(0, change)
-    main = routes.tables[name]
-    outcome = infer_outcome(main.columns[label], guidance.answer)
-    time = times.column
+    main_table = routes.tables[name]
+    outcome = infer_outcome(main_table.columns[label], guidance.answer)
+    time = time_choice.column
     if not time:
-        times.require_certain(main, is_main=True)
-    if ahead and not time:
-        raise _missing_time_error(main)
+        time_choice.require_certain(main_table, is_main=True)
+    if horizon and not time:
+        raise _missing_time_error(main_table)
     screening = Screening(name, Evidence(outcome), guidance, routes.origins)
     for note in (*tenants.notes, *key_notes.values(), *reused_id_notes(tables, links)):
         screening.note(note)
-    whole_keys = {column: links.whole_key(name, column) for column in main.columns}
-    others = [column for column in main.columns if column not in (label, time)]
+    full_keys = {column: links.whole_key(name, column) for column in main_table.columns}
+    other_columns = [column for column in main_table.columns if column not in (label, time)]
     ids = {
         column
-        for column in others
-        if (name, column) in routes.ids or is_named_id(main.columns[column])
+        for column in other_columns
+        if (name, column) in routes.ids or is_named_id(main_table.columns[column])
         if column in guidance.key or not screening.keeps(name, column)
     }
     subject: Subject | None = None
     lag = 0
-    if ahead:
-        series = series_key(main, others, time, ids, guidance)
-        series = _with_tenants(series, whole_keys)
-        screening.note(_series_note(main, series, time))
+    if horizon:
+        series = series_key(main_table, other_columns, time, ids, guidance)
+        series = _with_tenants(series, full_keys)
+        screening.note(_series_note(main_table, series, time))
         if not series:
-            main, series = main.as_one_series(), (SERIES,)
+            main_table, series = main_table.as_one_series(), (SERIES,)
             routes.changes.setdefault(name, []).append(f"adds the key column {SERIES}")
         ids |= set(series)
-        lag = steady_lag(step_lengths(main, series, time), ahead)
-        for note in forecast_notes(main, series, time, ahead, lag):
+        lag = steady_lag(step_lengths(main_table, series, time), horizon)
+        for note in forecast_notes(main_table, series, time, horizon, lag):
             screening.note(note)
         if outcome.column.dtype != "str":
-            for note in absent_period_notes(main, series, time, label):
+            for note in absent_period_notes(main_table, series, time, label):
                 screening.note(note)
     else:
-        candidates = [column for column in others if not screening.keeps(name, column)]
+        candidates = [column for column in other_columns if not screening.keeps(name, column)]
         subject = find_subject(
-            main, outcome, candidates, {n: whole_keys[n] for n in ids}, guidance.key
+            main_table, outcome, candidates, {n: full_keys[n] for n in ids}, guidance.key
         )
         ids |= set(subject.key if subject else ())
     id_keys = {column: links.whole_key(name, column) for column in ids}
-    columns = usable_columns(main, others, time, id_keys, screening, has_same_row=not ahead)
-    totals = LifetimeTotals(main, time, outcome, routes)
-    if not ahead:
-        columns = without_totals(main, columns, id_keys, routes, totals, screening)
-        columns = without_running_outcomes(main, columns, time, id_keys, screening)
-    candidate_routes = _with_possible_ids(routes, main, columns, ids)
-    related = LinkedViews(main, times, candidate_routes, screening, totals)
-    facts = related.facts
-    if ahead:
+    columns = usable_columns(
+        main_table, other_columns, time, id_keys, screening, has_same_row=not horizon
+    )
+    totals = LifetimeTotals(main_table, time, outcome, routes)
+    if not horizon:
+        columns = without_totals(main_table, columns, id_keys, routes, totals, screening)
+        columns = without_running_outcomes(main_table, columns, time, id_keys, screening)
+    candidate_routes = _with_possible_ids(routes, main_table, columns, ids)
+    linked_views = LinkedViews(main_table, time_choice, candidate_routes, screening, totals)
+    facts = linked_views.facts
+    if horizon:
         entity_keys = [series]
     else:
-        columns, facts = drop_joint_leaks(main, time, columns, ids, related, screening)
-        facts = [*related.with_own_sources(facts)]
-        entity_keys = _find_entity_keys(main, columns, id_keys, subject) if time else []
+        columns, facts = drop_joint_leaks(main_table, time, columns, ids, linked_views, screening)
+        facts = [*linked_views.with_own_sources(facts)]
+        entity_keys = _find_entity_keys(main_table, columns, id_keys, subject) if time else []
         explicit_key = _with_tenants(guidance.key, id_keys)
         if (
             time
             and explicit_key
             and explicit_key not in entity_keys
-            and not is_unique(main, explicit_key)
+            and not is_unique(main_table, explicit_key)
         ):
             entity_keys.append(explicit_key)
-    time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
+    time_parts = {
+        n for step in main_table.steps if isinstance(step, AddTime) for _, n in step.parts
+    }
     time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
-    quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
+    quantities = [
+        n for n in columns if n not in ids | time_parts and is_number(main_table.columns[n])
+    ]
     # Use lagged labels, unless the label's horizon exceeds the forecast horizon.
-    reads_label = bool(ahead) and horizon_from_name(main, time, label) <= ahead
+    reads_label = bool(horizon) and horizon_from_name(main_table, time, label) <= horizon
     classes = {}
     if reads_label and outcome.column.dtype == "str":
         classes[label] = counted_values(outcome.column)
     elif reads_label:
         quantities.insert(0, label)
-    elif ahead:
+    elif horizon:
         screening.note(
             f"Earlier values of {label} are not used: the label's horizon exceeds --ahead."
         )
@@ -237,111 +245,143 @@ def choose_features_and_split(
     histories = [
         *(
             replace(each, categories=classes)
-            for each in _main_table_histories(main, time, entity_keys, quantities)
+            for each in _main_table_histories(main_table, time, entity_keys, quantities)
         ),
-        *(_without_suspects(each, screening) for each in related.histories),
+        *(_without_suspects(each, screening) for each in linked_views.histories),
     ]
-    histories = [with_steady_windows(history, main, time, lag) for history in histories]
-    by, split_notes = _choose_split(main, outcome, time, subject)
-    if by and not subject and main.is_complete and repeat_by_chance(main, by):
-        by = [unused_name("row_number", main.columns)]
-        main = with_row_number(main, by[0])
-        routes.changes.setdefault(name, []).append(f"adds the column {by[0]} for splitting rows")
-        split_notes = [random_split_note(main, by)]
-    if time and by and not guidance.key and _has_one_timestamp_per_group(main, by, time):
-        by, split_notes = [], []  # a split by time keeps such rows together too
+    histories = [with_steady_windows(history, main_table, time, lag) for history in histories]
+    split_key, split_notes = _choose_split(main_table, outcome, time, subject)
+    if (
+        split_key
+        and not subject
+        and main_table.is_complete
+        and repeat_by_chance(main_table, split_key)
+    ):
+        split_key = [unused_name("row_number", main_table.columns)]
+        main_table = with_row_number(main_table, split_key[0])
+        routes.changes.setdefault(name, []).append(
+            f"adds the column {split_key[0]} for splitting rows"
+        )
+        split_notes = [random_split_note(main_table, split_key)]
+    if (
+        time
+        and split_key
+        and not guidance.key
+        and _has_one_timestamp_per_group(main_table, split_key, time)
+    ):
+        split_key, split_notes = [], []  # a split by time keeps such rows together too
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
     # Facts stand in for an id with many values, but may say little about a channel or a country.
-    lookup_only = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
-    lookup_only |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
-    if ahead:  # only columns passed to --keep are known at forecast time
+    lookup_columns = {
+        n for view in facts for n in view.columns if main_table.columns[n].distinct > _FEW_IDS
+    }
+    lookup_columns |= {
+        column for column, full_key in full_keys.items() if full_key[1:]
+    }  # ambiguous alone
+    if horizon:  # only columns passed to --keep are known at forecast time
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
         _note_forecast_exclusions(
-            main, [n for n in columns if n not in inputs], ids, histories, screening
+            main_table, [n for n in columns if n not in inputs], ids, histories, screening
         )
-        for note in lagged_table_notes(main, views, screening, guidance):
+        for note in lagged_table_notes(main_table, views, screening, guidance):
             screening.note(note)
     else:
-        inputs = [*_inputs(main, columns, ids, by, keys, lookup_only, screening)]
-    if not (ahead or guidance.key):
+        inputs = [*_inputs(main_table, columns, ids, split_key, keys, lookup_columns, screening)]
+    if not (horizon or guidance.key):
         candidates = [n for n in candidates if n not in screening.suspects]
-        if memorized := find_memorized_groups(main, outcome, inputs, candidates, by=by, time=time):
+        if memorized_groups := find_memorized_groups(
+            main_table, outcome, inputs, candidates, by=split_key, time=time
+        ):
             # Names have already decided about subjects, and about ids that a model may learn.
-            is_decided = (subject and by == subject.key) or (by and ids.issuperset(memorized.key))
-            is_held_out = memorized.is_subject and not is_decided
+            is_decided = (subject and split_key == subject.key) or (
+                split_key and ids.issuperset(memorized_groups.key)
+            )
+            is_held_out = memorized_groups.is_subject and not is_decided
             if is_held_out:
-                by, split_notes = memorized.key, [*group_split_notes(main, memorized.key, "")]
-                inputs = _without_group_key(main, inputs, by, screening)
-            split_notes.append(memorized_note(main, memorized, is_held_out=is_held_out))
+                split_key, split_notes = (
+                    memorized_groups.key,
+                    [*group_split_notes(main_table, memorized_groups.key, "")],
+                )
+                inputs = _without_group_key(main_table, inputs, split_key, screening)
+            split_notes.append(
+                memorized_note(main_table, memorized_groups, is_held_out=is_held_out)
+            )
     separation = Separation()
     assumptions = []
-    if not by:
-        unnamed = [n for n in columns if (name, n) in candidate_routes.ids and n not in ids]
+    if not split_key:
+        inferred_ids = [n for n in columns if (name, n) in candidate_routes.ids and n not in ids]
         subjects = [each for each in entity_keys if each != (SERIES,)]
-        keys_to_try = subjects or [(n,) for n in unnamed[:_MAX_HISTORIES]]
-        separation = choose_separation(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
+        keys_to_try = subjects or [(n,) for n in inferred_ids[:_MAX_HISTORIES]]
+        separation = choose_separation(
+            main_table, time, outcome, keys_to_try, is_forecast=bool(horizon)
+        )
         split_notes += separation.notes
-        if by := separation.by:
-            inputs = _without_group_key(main, inputs, by, screening)
+        if split_key := separation.by:
+            inputs = _without_group_key(main_table, inputs, split_key, screening)
         else:
             assumptions.append(
                 label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
             )
     assumptions += code_assumptions(views, routes, screening, guidance)
-    for note in (*split_notes, *linked_entity_notes(main, outcome, facts, by)):
+    for note in (*split_notes, *linked_entity_notes(main_table, outcome, facts, split_key)):
         screening.note(note)
     for column in inputs:
-        if "<" in main.columns[column].dtype:
+        if "<" in main_table.columns[column].dtype:
             screening.note(f"{column} contains lists; the model uses only their length.")
-        if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
+        if column in ids and not time and main_table.columns[column].distinct >= _MANY_VALUES:
             screening.note(
                 f"The model is tested on {column} values that it has seen in training. "
                 f"To test it on unseen values, add --key {column}."
             )
     for column in keys:
         screening.left_out.pop(column, None)
-    unused = unused_tables(tables, name, links, routes)
+    unused_reasons = unused_tables(tables, name, links, routes)
     if not (inputs or keys):
-        raise _no_features_error(main, time, outcome, screening, unused)
-    require_links(guidance, routes, unused)
-    require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
-    require_kept_columns(guidance, [(name, column) for column in inputs], views, screening, unused)
+        raise _no_features_error(main_table, time, outcome, screening, unused_reasons)
+    require_links(guidance, routes, unused_reasons)
+    require_key(guidance, _with_tenants(guidance.key, full_keys), split_key, views)
+    require_kept_columns(
+        guidance, [(name, column) for column in inputs], views, screening, unused_reasons
+    )
     used_columns = [(name, column) for column in (label, time, *inputs, *keys)]
     explain_omissions(
-        [t for t in tables if t.name not in unused], used_columns, views, routes, screening
+        [t for t in tables if t.name not in unused_reasons], used_columns, views, routes, screening
     )
-    numeric = [(name, column) for column in inputs if column not in ids]
-    for note in quantity_notes(numeric, views, routes, screening, guidance):
+    numeric_inputs = [(name, column) for column in inputs if column not in ids]
+    for note in quantity_notes(numeric_inputs, views, routes, screening, guidance):
         screening.note(note)
-    groups = [*(view.columns for view in views), by, *((n,) for n in inputs if n in ids)]
+    groups = [*(view.columns for view in views), split_key, *((n,) for n in inputs if n in ids)]
     single_keys = [(name, group[0]) for group in groups if len(group) == 1]
     single_keys += [
         (table, join.pairs[0][1])
-        for _, table, join in routes.joins_in_use(unused)
+        for _, table, join in routes.joins_in_use(unused_reasons)
         if len(join.pairs) == 1
     ]
     assumptions += tenants.assumptions(single_keys)
     choices = Choices(
-        main,
+        main_table,
         outcome,
         time,
         inputs,
-        by,
+        split_key,
         lag,
         histories,
         facts,
         screening.left_out,
-        categories=[n for n in inputs if n in ids and main.columns[n].dtype == "int"],
-        unused=unused,
+        categories=[n for n in inputs if n in ids and main_table.columns[n].dtype == "int"],
+        unused=unused_reasons,
         notes=[
-            *join_notes(tables, routes, links, unused),
-            *dict.fromkeys(mixed_row_notes(tables, routes, unused, facts)),
+            *join_notes(tables, routes, links, unused_reasons),
+            *dict.fromkeys(mixed_row_notes(tables, routes, unused_reasons, facts)),
             *screening.notes,
             *link_notes(name, links),
         ],
         gap=separation.gap,
-        assumptions=[*column_assumptions(main, inputs, views, related, screening), *assumptions],
+        assumptions=[
+            *column_assumptions(main_table, inputs, views, linked_views, screening),
+            *assumptions,
+        ],
     )
     return _with_prepared(choices, routes.changes)
 
@@ -359,38 +399,38 @@ def _without_suspects(view: _View, screening: Screening) -> _View:
 
 
 def _with_possible_ids(
-    routes: Routes, main: Table, columns: Sequence[str], ids: Collection[str]
+    routes: Routes, main_table: Table, columns: Sequence[str], ids: Collection[str]
 ) -> Routes:
     """Marks likely entity columns as ids if none was recognized by name.
 
     A running total in a linked table only shows as a leak when rows are grouped by its entity.
     """
-    repeated = [
+    repeating_columns = [
         column.name
-        for column in (as_key(main.columns[name]) for name in columns)
+        for column in (as_key(main_table.columns[name]) for name in columns)
         if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _MIN_EVENTS
         if not is_calendar_part(column.name)
     ]
-    if any(name in ids for name in repeated):
+    if any(name in ids for name in repeating_columns):
         return routes
-    return replace(routes, ids=routes.ids | {(main.name, name) for name in repeated})
+    return replace(routes, ids=routes.ids | {(main_table.name, name) for name in repeating_columns})
 
 
-def _series_note(main: Table, series: Sequence[str], time: str) -> str:
+def _series_note(main_table: Table, series: Sequence[str], time: str) -> str:
     if not series:
-        return f"{main.name} is a single series."
-    count = count_groups(key_codes(main, series))
+        return f"{main_table.name} is a single series."
+    count = count_groups(key_codes(main_table, series))
     duplicates_clause = (
-        "" if is_unique(main, [*series, time]) else f", some with multiple rows per {time}"
+        "" if is_unique(main_table, [*series, time]) else f", some with multiple rows per {time}"
     )
     return (
-        f"{main.name} has {count:,} series, one for each "
+        f"{main_table.name} has {count:,} series, one for each "
         f"{' and '.join(series)}{duplicates_clause}. Use --key to choose other columns."
     )
 
 
 def _note_forecast_exclusions(
-    main: Table,
+    main_table: Table,
     names: Sequence[str],
     ids: Collection[str],
     histories: Sequence[History],
@@ -398,7 +438,10 @@ def _note_forecast_exclusions(
 ) -> None:
     """Records why each column's current value is excluded from a forecast."""
     lagged_columns = {
-        name for each in histories if each.table.name == main.name for name in each.numbers
+        name
+        for history in histories
+        if history.table.name == main_table.name
+        for name in history.numbers
     }
     for name in names:
         reason = "it may not be known that far ahead"
@@ -406,135 +449,148 @@ def _note_forecast_exclusions(
             reason = "it seems to be part of the event time"
         elif name in lagged_columns:
             reason += ", so only its past values are used"
-        elif len(lagged_columns) >= _MAX_NUMERIC_COLUMNS and is_number(main.columns[name]):
+        elif len(lagged_columns) >= _MAX_NUMERIC_COLUMNS and is_number(main_table.columns[name]):
             reason += (
                 f", and init creates lag features for at most {_MAX_NUMERIC_COLUMNS} columns; add "
                 "more in definitions.py"
             )
         hint = f". If it is known in advance, add --keep {name}"
-        screening.leave_out(main.name, name, "it is an id" if name in ids else reason + hint)
+        screening.leave_out(main_table.name, name, "it is an id" if name in ids else reason + hint)
 
 
-def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(part for name in key for part in whole_keys.get(name, (name,))))
+def _with_tenants(key: Sequence[str], full_keys: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(part for name in key for part in full_keys.get(name, (name,))))
 
 
 def _find_entity_keys(
-    main: Table, columns: Sequence[str], ids: Mapping[str, tuple[str, ...]], subject: Subject | None
+    main_table: Table,
+    columns: Sequence[str],
+    ids: Mapping[str, tuple[str, ...]],
+    subject: Subject | None,
 ) -> list[tuple[str, ...]]:
     """Returns the keys of entities, such as customers, that appear in several rows."""
-    sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
+    sizes = {
+        name: count_groups(key_codes(main_table, ids[name])) for name in columns if name in ids
+    }
     recurring_ids = [
-        n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _MIN_EVENTS
+        n for n, size in sizes.items() if 1 < size <= main_table.columns[n].known / _MIN_EVENTS
     ]
     keys = [
         ids[name] for name in sorted(recurring_ids, key=lambda name: -sizes[name])[:_MAX_HISTORIES]
     ]
     key = _with_tenants(subject.key if subject else (), ids)
-    if key and count_groups(key_codes(main, key)) <= main.rows / _MIN_EVENTS:
+    if key and count_groups(key_codes(main_table, key)) <= main_table.rows / _MIN_EVENTS:
         return list(dict.fromkeys([*keys, key]))
     return keys
 
 
 def _main_table_histories(
-    main: Table, time: str, keys: Sequence[tuple[str, ...]], quantities: Sequence[str]
+    main_table: Table, time: str, keys: Sequence[tuple[str, ...]], quantities: Sequence[str]
 ) -> Iterator[History]:
     for key in keys:
-        window = default_window(main.columns[time], count_groups(key_codes(main, key)))
-        yield History(key, key, main, time, [window], quantities[:_MAX_NUMERIC_COLUMNS])
+        window = default_window(main_table.columns[time], count_groups(key_codes(main_table, key)))
+        yield History(key, key, main_table, time, [window], quantities[:_MAX_NUMERIC_COLUMNS])
 
 
 def _choose_split(
-    main: Table, outcome: Outcome, time: str, subject: Subject | None
+    main_table: Table, outcome: Outcome, time: str, subject: Subject | None
 ) -> tuple[Sequence[str], list[str]]:
     """Returns the columns for a random split (empty for a time-based split) and notes."""
-    if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
-        by = [] if time else row_identity(main, outcome.column)
-        return by, [random_split_note(main, by)] if by else []
+    if subject is None or (
+        time and (not subject.has_one_outcome or is_unique(main_table, subject.key))
+    ):
+        split_key = [] if time else row_identity(main_table, outcome.column)
+        return split_key, [random_split_note(main_table, split_key)] if split_key else []
     reason = (
         f", because they tend to have the same {outcome.column.name}"
         if subject.has_one_outcome
         else ""
     )
-    notes = [*group_split_notes(main, subject.key, reason)]
+    notes = [*group_split_notes(main_table, subject.key, reason)]
     if not time:
         notes.append(
-            f"{main.name} has no event time, so the score may not apply to future data. To set "
-            "the event time, add --time COLUMN."
+            f"{main_table.name} has no event time, so the score may not apply to future data. "
+            "To set the event time, add --time COLUMN."
         )
     return subject.key, notes
 
 
-def _has_one_timestamp_per_group(main: Table, key: Sequence[str], time: str) -> bool:
+def _has_one_timestamp_per_group(main_table: Table, key: Sequence[str], time: str) -> bool:
     """Checks whether all rows in each group have the same timestamp, as order lines do."""
-    is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
-    return not is_finer and main.columns[time].distinct >= _MANY_VALUES
+    has_varying_times = count_groups(key_codes(main_table, [*key, time])) > count_groups(
+        key_codes(main_table, key)
+    )
+    return not has_varying_times and main_table.columns[time].distinct >= _MANY_VALUES
 
 
 def _without_group_key(
-    main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
+    main_table: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
 ) -> list[str]:
     """Removes the split's group key from the inputs if it looks like a plain id."""
-    column = main.columns[key[0]]
+    column = main_table.columns[key[0]]
     if len(key) > 1 or len(inputs) == 1 or column.name not in inputs or not column.is_key:
         return list(inputs)
     values = numbers(column)
     if np.nanmax(values) - np.nanmin(values) > 1.2 * column.distinct:
         return list(inputs)
     hint = f". If it is a quantity, add --keep {column.name}" if column.dtype == "int" else ""
-    screening.leave_out(main.name, column.name, f"it is an id{hint}")
+    screening.leave_out(main_table.name, column.name, f"it is an id{hint}")
     return [name for name in inputs if name != column.name]
 
 
 def _inputs(
-    main: Table,
+    main_table: Table,
     columns: Sequence[str],
     ids: Collection[str],
-    by: Sequence[str],
+    split_key: Sequence[str],
     keys: Collection[str],
-    lookup_only: Collection[str],
+    lookup_columns: Collection[str],
     screening: Screening,
 ) -> Iterator[str]:
     """Yields the request input columns. Only low-cardinality ids are included."""
     for name in columns:
-        column = main.columns[name]
-        is_split_key = name in by and len(by) == 1
+        column = main_table.columns[name]
+        is_split_key = name in split_key and len(split_key) == 1
         # A model should judge people by what is known about them, and not learn who they are.
-        is_hidden = is_split_key or name in lookup_only or is_person_name(name)
-        if name not in ids or (is_category(column) and not is_hidden):
+        is_excluded = is_split_key or name in lookup_columns or is_person_name(name)
+        if name not in ids or (is_category(column) and not is_excluded):
             yield name
         elif name not in keys:
-            is_doubtful = column.dtype == "int" and not is_id_name(name)
-            hint = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
-            screening.leave_out(main.name, name, f"it is an id{hint}")
+            is_ambiguous = column.dtype == "int" and not is_id_name(name)
+            hint = f". If it is a quantity, add --keep {name}" if is_ambiguous else ""
+            screening.leave_out(main_table.name, name, f"it is an id{hint}")
         elif not (is_split_key or is_person_name(name) or column.is_unique):
             screening.note(f"{name} is only used to look up features, and not as a category.")
 
 
-def _missing_time_error(main: Table) -> BadInput:
-    for column in main.columns.values():
-        if column.dtype == "time" and column.known < main.rows:
+def _missing_time_error(main_table: Table) -> BadInput:
+    for column in main_table.columns.values():
+        if column.dtype == "time" and column.known < main_table.rows:
             return BadInput(
-                f"{column.name} is empty in {main.rows - column.known:,} of {main.rows:,} rows, "
-                "so forecasting is not possible",
+                f"{column.name} is empty in {main_table.rows - column.known:,} "
+                f"of {main_table.rows:,} rows, so forecasting is not possible",
                 "Add a timestamp to every row (unmerge any merged cells), or remove --ahead.",
             )
-    message = f"{main.name} has no event time, so forecasting is not possible"
+    message = f"{main_table.name} has no event time, so forecasting is not possible"
     return BadInput(message, "Remove --ahead.")
 
 
 def _no_features_error(
-    main: Table, time: str, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
+    main_table: Table,
+    time: str,
+    outcome: Outcome,
+    screening: Screening,
+    unused_reasons: Mapping[str, str],
 ) -> BadInput:
     reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]
-    reasons += [f"{name} is not used, because {reason}." for name, reason in unused.items()]
+    reasons += [f"{name} is not used, because {reason}." for name, reason in unused_reasons.items()]
     reasons = reasons or ["Add tables with --data, or predict another column."]
     if time:
         reasons.append(
             "To forecast the target from its earlier values, add a horizon such as --ahead 7d."
         )
     return BadInput(
-        f"{main.name} has no usable feature columns for predicting {outcome.column.name!r}",
+        f"{main_table.name} has no usable feature columns for predicting {outcome.column.name!r}",
         " ".join(reasons),
     )
 
@@ -542,12 +598,12 @@ def _no_features_error(
 def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Choices:
     """Returns the choices with each table's preprocessing steps filled in."""
     sources = choices.sources()
-    prepared = {name: [*dict.fromkeys(changes[name])] for name in sources if name in changes}
-    for name in prepared:
+    steps_by_table = {name: [*dict.fromkeys(changes[name])] for name in sources if name in changes}
+    for name in steps_by_table:
         if not sources[name][0].is_complete:
             raise BadInput(
                 f"table {name} is too large to prepare automatically: the project needs a copy "
-                f"that {' and '.join(prepared[name])}",
+                f"that {' and '.join(steps_by_table[name])}",
                 "Make that change in the file, or start with a subset of its rows.",
             )
-    return replace(choices, prepared=prepared)
+    return replace(choices, prepared=steps_by_table)

@@ -25,6 +25,8 @@ def follows_daylight_saving(table: Table, time: str) -> bool:
     if not len(gaps) or gaps.min() < DAY - HOUR or shifts.max() > HOUR:
         return False
     # Data of a single season shows no shift yet, but later loads will.
-    year = times[-1] - np.arange(12) * 30 * DAY
-    local = pc.local_timestamp(pa.array(year, pa.timestamp("us", table.format.zone or "UTC")))
-    return bool(shifts.any() or np.ptp(np.asarray(local.cast(pa.int64())) - year))
+    monthly_samples = times[-1] - np.arange(12) * 30 * DAY
+    local_times = pc.local_timestamp(
+        pa.array(monthly_samples, pa.timestamp("us", table.format.zone or "UTC"))
+    )
+    return bool(shifts.any() or np.ptp(np.asarray(local_times.cast(pa.int64())) - monthly_samples))

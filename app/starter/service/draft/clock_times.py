@@ -21,35 +21,37 @@ _CLOCK = r"^\s*\d\d?:\d\d"
 _COMPACT_CLOCK = r"^([0-5]?\d([0-5]\d)?|[0-2]?\d[0-5]\d[0-5]\d)$"
 
 
-def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
-    """Combines the ``date`` and ``clock`` columns. Raises BadInput for invalid times of day."""
+def with_named_time_of_day(table: Table, date: str, time: str) -> Table:
+    """Combines the ``date`` and ``time`` columns. Raises BadInput for invalid times of day."""
     if not _has_only_dates(table, date):
         raise BadInput(
-            f"column {date} already includes the time of day", f"Remove {clock} from --time."
+            f"column {date} already includes the time of day", f"Remove {time} from --time."
         )
-    times = _combine(table, date, clock)
+    times = _combine(table, date, time)
     if times.known < MIN_PARSED_FRACTION * table.columns[date].known:
-        example = table.columns[clock].values.filter(times.values.is_null())[0].as_py()
+        example = table.columns[time].values.filter(times.values.is_null())[0].as_py()
         raise BadInput(
-            f"column {clock} in {table.name} contains a valid time of day in only {times.known:,} "
-            f"of {table.rows:,} rows (one value is "
+            f"column {time} in {table.name} contains a valid time of day in only "
+            f"{times.known:,} of {table.rows:,} rows (one value is "
             f"{'empty' if example is None else repr(example)})",
-            f"Format times as 14:30, 14:30:05 or 2:30 PM, or remove {clock} from --time.",
+            f"Format times as 14:30, 14:30:05 or 2:30 PM, or remove {time} from --time.",
         )
-    return _with_times(table, times, clock)
+    return _with_times(table, times, time)
 
 
-def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_main: bool) -> Table:
+def with_time_of_day(
+    table: Table, date: str, reserved_columns: Collection[str], *, is_main: bool
+) -> Table:
     """Merges ``date`` with its time-of-day column, such as order_date with order_time.
 
-    Adds a note instead if the match is uncertain. Skips ``reserved`` columns.
+    Adds a note instead if the match is uncertain. Skips ``reserved_columns`` columns.
     """
     if not _has_only_dates(table, date):
         return table
     prefix = "" if is_main else f"{table.name}."
     notes = []
     for name, column in table.columns.items():
-        if column.distinct < 2 or name in reserved:
+        if column.distinct < 2 or name in reserved_columns:
             continue
         if _is_clock_without_colons(column):
             notes.append(
@@ -64,8 +66,8 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
         ):
             continue
         times = _combine(table, date, name)
-        topics = _DATE_WORDS.sub("", date), _CLOCK_WORDS.sub("", name)
-        is_pair = topics[0].strip("_") == topics[1].strip("_") or not topics[1]
+        stems = _DATE_WORDS.sub("", date), _CLOCK_WORDS.sub("", name)
+        is_pair = stems[0].strip("_") == stems[1].strip("_") or not stems[1]
         if is_pair and table.is_complete and times.known >= (1 - RARE_FRACTION) * table.rows:
             hint = (
                 f"The event time of {table.name} is built from {date} and {name}. To use only the "
@@ -82,40 +84,46 @@ def _is_clock_without_colons(column: Column) -> bool:
     """Checks whether a column contains times in HHMM or HHMMSS format."""
     if not (column.is_key and _CLOCK_WORDS.search(column.name)) or column.distinct <= 60:
         return False
-    texts = column.values.drop_null().unique().cast(pa.string())
-    return not pc.match_substring_regex(texts, _COMPACT_CLOCK).false_count
+    strings = column.values.drop_null().unique().cast(pa.string())
+    return not pc.match_substring_regex(strings, _COMPACT_CLOCK).false_count
 
 
 def _has_only_dates(table: Table, name: str) -> bool:
     times = table.columns[name].values.cast(pa.timestamp("us", table.format.zone or "UTC"))
-    local = pc.local_timestamp(times)
-    return bool(pc.all(pc.equal(local, pc.floor_temporal(local, unit="day"))).as_py())
+    local_times = pc.local_timestamp(times)
+    return bool(pc.all(pc.equal(local_times, pc.floor_temporal(local_times, unit="day"))).as_py())
 
 
-def _may_lack_am_and_pm(clock: Column) -> bool:
-    texts, twelve_hours = clock.values.cast(pa.string()), r"^\s*(0?[1-9]|1[0-2]):[\d:.]+\s*$"
-    return not pc.match_substring_regex(texts, twelve_hours).false_count
+def _may_lack_am_and_pm(time_of_day: Column) -> bool:
+    strings, twelve_hour_pattern = (
+        time_of_day.values.cast(pa.string()),
+        r"^\s*(0?[1-9]|1[0-2]):[\d:.]+\s*$",
+    )
+    return not pc.match_substring_regex(strings, twelve_hour_pattern).false_count
 
 
-def _combine(table: Table, date: str, clock: str) -> Column:
-    rows = pa.table({name: table.columns[name].values for name in (date, clock)})
-    times = add_time_of_day(rows, date, clock, table.format.zone or "UTC")[date]
+def _combine(table: Table, date: str, time_of_day: str) -> Column:
+    rows = pa.table({name: table.columns[name].values for name in (date, time_of_day)})
+    times = add_time_of_day(rows, date, time_of_day, table.format.zone or "UTC")[date]
     return Column(date, "time", times.combine_chunks())
 
 
-def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
-    if missing := table.columns[times.name].known - times.known:
-        notes += (f"{missing:,} rows of {table.name} have no valid {clock}, and are not used.",)
-    if _may_lack_am_and_pm(table.columns[clock]):
+def _with_times(table: Table, times: Column, time_of_day: str, *notes: str) -> Table:
+    if missing_count := table.columns[times.name].known - times.known:
         notes += (
-            f"Check: {clock} contains only hours 1 to 12, but is parsed as 24-hour time. If some "
-            "rows are from the afternoon, format their times as 2:30 PM.",
+            f"{missing_count:,} rows of {table.name} have no valid {time_of_day}, "
+            "and are not used.",
         )
-    columns = {name: column for name, column in table.columns.items() if name != clock}
+    if _may_lack_am_and_pm(table.columns[time_of_day]):
+        notes += (
+            f"Check: {time_of_day} contains only hours 1 to 12, but is parsed as 24-hour time. "
+            "If some rows are from the afternoon, format their times as 2:30 PM.",
+        )
+    columns = {name: column for name, column in table.columns.items() if name != time_of_day}
     return replace(
         table,
         columns=columns | {times.name: times},
-        steps=(*table.steps, AddTimeOfDay(times.name, clock, table.format.zone or "UTC")),
-        changes=(*table.changes, f"adds the time of day from {clock} to {times.name}"),
+        steps=(*table.steps, AddTimeOfDay(times.name, time_of_day, table.format.zone or "UTC")),
+        changes=(*table.changes, f"adds the time of day from {time_of_day} to {times.name}"),
         notes=[*table.notes, *notes],
     )

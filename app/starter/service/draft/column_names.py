@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from tondo.app.starter.service.draft.tables import Column, Table
 
 
-def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Table, Column]:
+def find_column(tables: Sequence[Table], query: str, option: str) -> tuple[Table, Column]:
     """Resolves ``COLUMN`` or ``TABLE.COLUMN`` to a table and a column.
 
     A column can be spelled as in the file's header or as in the definitions; case, accents, spaces,
@@ -25,11 +25,11 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     command-line option for hints, such as ``--predict``. Raises BadInput if no column or several
     match, or if the column could not be read.
     """
-    matches = _find_matches(tables, spelling)
+    matches = _find_matches(tables, query)
     if not matches:
         column_names = [name for table in tables for name in table.columns]
-        hint = did_you_mean(normalize_name(spelling.rpartition(".")[2]), column_names, "columns")
-        raise BadInput(f"column {spelling!r} not found", hint)
+        hint = did_you_mean(normalize_name(query.rpartition(".")[2]), column_names, "columns")
+        raise BadInput(f"column {query!r} not found", hint)
     if len(matches) > 1:
         spans_tables = len({table.name for table, _ in matches}) > 1
         names = [f"{table.name}.{name}" if spans_tables else name for table, name in matches]
@@ -38,7 +38,7 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
         advice = _header_mismatch_hint(tables, matches[0][0]) or _same_headers_hint(
             [t for t, _ in matches]
         )
-        raise BadInput(f"{spelling!r} {problem}", f"{advice}Pass {option} {choices}.")
+        raise BadInput(f"{query!r} {problem}", f"{advice}Pass {option} {choices}.")
     table, name = matches[0]
     if name not in table.columns:
         raise BadInput(
@@ -60,83 +60,89 @@ def _same_headers_hint(tables: Sequence[Table]) -> str:
 
 def _header_mismatch_hint(tables: Sequence[Table], table: Table) -> str:
     """Returns a hint about a numbered file whose header differs from the rest, or ""."""
-    series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
-    shapes = [set(each.headers) for each in series]
-    common_headers = max(shapes, key=shapes.count)
-    outlier = max(series, key=lambda each: len(common_headers ^ set(each.headers)))
+    numbered_tables = [
+        t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)
+    ]
+    header_sets = [set(candidate.headers) for candidate in numbered_tables]
+    common_headers = max(header_sets, key=header_sets.count)
+    outlier = max(
+        numbered_tables, key=lambda candidate: len(common_headers ^ set(candidate.headers))
+    )
     if set(outlier.headers) == common_headers:
         return ""
     return (
         f"{outlier.path.name} has different columns from "
-        f"{series[shapes.index(common_headers)].path.name}, so "
+        f"{numbered_tables[header_sets.index(common_headers)].path.name}, so "
         "each file is a separate table until their headers match. "
     )
 
 
-def _find_matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
+def _find_matches(tables: Sequence[Table], query: str) -> list[tuple[Table, str]]:
     """Returns the columns that best match a name, including excluded columns."""
     matches = [
         (distance, table, name)
         for table in tables
         for name in (*table.columns, *table.left_out)
-        for text in _without_table(table.name, table.path, spelling)
+        for text in _without_table(table.name, table.path, query)
         if (distance := _match_distance(text, name, table.headers.get(name, name))) is not None
     ]
     # Each table competes with its own best match: that one table writes Amount and another amount
     # does not show which of them is meant.
-    best = {t.name: min(d for d, other, _ in matches if other is t) for _, t, _ in matches}
-    if any(distance < _NO_UNIT for distance in best.values()):
-        best = {name: distance for name, distance in best.items() if distance < _NO_UNIT}
+    min_distances = {t.name: min(d for d, other, _ in matches if other is t) for _, t, _ in matches}
+    if any(distance < _NO_UNIT for distance in min_distances.values()):
+        min_distances = {
+            name: distance for name, distance in min_distances.items() if distance < _NO_UNIT
+        }
     best_matches = {
-        (t.name, name): t for distance, t, name in matches if distance == best.get(t.name)
+        (t.name, name): t for distance, t, name in matches if distance == min_distances.get(t.name)
     }
     return [(table, name) for (_, name), table in best_matches.items()]
 
 
-def find_table(tables: Sequence[Table], spelling: str) -> Table:
+def find_table(tables: Sequence[Table], query: str) -> Table:
     """Finds a table by name or file name. Raises BadInput unless exactly one matches."""
-    matches = [table for table in tables if table.name == spelling]
-    matches = matches or [table for table in tables if _is_named(table.name, table.path, spelling)]
+    matches = [table for table in tables if table.name == query]
+    matches = matches or [table for table in tables if _is_named(table.name, table.path, query)]
     if len(matches) != 1:
-        hint = did_you_mean(spelling, [table.name for table in tables], "tables")
-        raise BadInput(f"table {spelling!r} not found", hint)
+        hint = did_you_mean(query, [table.name for table in tables], "tables")
+        raise BadInput(f"table {query!r} not found", hint)
     return matches[0]
 
 
-def may_refer_to_column(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
+def may_refer_to_column(query: str, table: str, path: Path, name: str, header: str) -> bool:
     """Checks whether a user-supplied name matches a column, before its table is loaded."""
-    texts = _without_table(table, path, spelling) if spelling else ()
-    return any(_match_distance(text, name, header) is not None for text in texts)
+    variants = _without_table(table, path, query) if query else ()
+    return any(_match_distance(text, name, header) is not None for text in variants)
 
 
-def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
+def _without_table(table: str, path: Path, query: str) -> Iterator[str]:
     """Yields a column name with and without its table prefix, allowing for dots in names."""
-    yield spelling
-    for dot in re.finditer(r"\.", spelling):
-        if _is_named(table, path, spelling[: dot.start()]):
-            yield spelling[dot.end() :]
+    yield query
+    for dot in re.finditer(r"\.", query):
+        if _is_named(table, path, query[: dot.start()]):
+            yield query[dot.end() :]
 
 
-def _is_named(table: str, path: Path, spelling: str) -> bool:
+def _is_named(table: str, path: Path, query: str) -> bool:
     names = (table, path.name, path.name.partition(".")[0])
-    return _normalize_name(spelling) in map(_normalize_name, names)
+    return _normalize_name(query) in map(_normalize_name, names)
 
 
 _EXACT, _PLAIN, _FOLDED, _NO_UNIT = range(4)
 _UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
 
 
-def _match_distance(spelling: str, name: str, header: str) -> int | None:
+def _match_distance(query: str, name: str, header: str) -> int | None:
     """Ranks how closely a name matches a column: 0 is exact, and None is no match."""
-    if spelling.strip() in (name, header):
+    if query.strip() in (name, header):
         return _EXACT
-    if not _normalize_name(spelling):
+    if not _normalize_name(query):
         return None
-    if normalize_name(unicodedata.normalize("NFC", spelling)) == name:
+    if normalize_name(unicodedata.normalize("NFC", query)) == name:
         return _PLAIN
-    if _normalize_name(spelling) == _normalize_name(header):
+    if _normalize_name(query) == _normalize_name(header):
         return _FOLDED
-    return _NO_UNIT if _normalize_name(spelling) == _normalize_name(_UNIT.sub("", header)) else None
+    return _NO_UNIT if _normalize_name(query) == _normalize_name(_UNIT.sub("", header)) else None
 
 
 def _normalize_name(name: str) -> str:

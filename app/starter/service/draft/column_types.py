@@ -65,39 +65,54 @@ def infer_table_types(
     columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
-    values = {raw.name: ValueCounts.of(raw.texts()) for raw in columns if raw.parts}
-    date_columns = [raw for raw in columns if raw.parts and looks_like_dates(values[raw.name])]
+    values = {
+        raw_column.name: ValueCounts.of(raw_column.texts())
+        for raw_column in columns
+        if raw_column.parts
+    }
+    date_columns = [
+        raw_column
+        for raw_column in columns
+        if raw_column.parts and looks_like_dates(values[raw_column.name])
+    ]
     notes = []
-    is_order_named = format.dates is not None
+    has_explicit_order = format.dates is not None
     if format.dates is None:
         order, note = date_order(
-            [(raw, _parse_context(raw, format), values[raw.name]) for raw in date_columns]
+            [
+                (raw_column, _parse_context(raw_column, format), values[raw_column.name])
+                for raw_column in date_columns
+            ]
         )
         format = replace(format, dates=order)
         notes += [note] if note else []
     if format.dates in ORDERS:
-        contexts = [(raw, _parse_context(raw, format)) for raw in date_columns]
-        notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
+        contexts = [(raw_column, _parse_context(raw_column, format)) for raw_column in date_columns]
+        notes += date_order_notes(contexts, format.dates, is_named=has_explicit_order)
     findings: dict[str, InferredType] = {}
-    unparsed_columns, doubts = [], []
-    short = {
-        raw.name: texts
-        for raw in columns
-        if not is_outcome(raw)
-        and (texts := short_time_texts(raw, is_required=is_time(raw))) is not None
+    unparsed_columns, ambiguities = [], []
+    short_times = {
+        raw_column.name: strings
+        for raw_column in columns
+        if not is_outcome(raw_column)
+        and (strings := short_time_texts(raw_column, is_required=is_time(raw_column))) is not None
     }
-    for raw in columns:
+    for raw_column in columns:
         # For short times, the other readings are tried below.
-        is_required = is_time(raw) and raw.name not in short
-        finding = _infer_type(raw, format, values.get(raw.name), is_required, is_outcome(raw))
-        if finding.dtype in ("int", "float") and not is_outcome(raw):
-            times = _parse_numeric_times(raw, format, finding, is_required=is_required)
-            if times is None and is_time(raw):
+        is_required = is_time(raw_column) and raw_column.name not in short_times
+        finding = _infer_type(
+            raw_column, format, values.get(raw_column.name), is_required, is_outcome(raw_column)
+        )
+        if finding.dtype in ("int", "float") and not is_outcome(raw_column):
+            times = _parse_numeric_times(raw_column, format, finding, is_required=is_required)
+            if times is None and is_time(raw_column):
                 with suppress(BadInput):
-                    times = _parse_numeric_times(raw, format, finding, is_required=True)
+                    times = _parse_numeric_times(raw_column, format, finding, is_required=True)
             if times is not None and times.dtype is None:
-                doubts += times.notes
-                unparsed_columns.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
+                ambiguities += times.notes
+                unparsed_columns.append(
+                    UnreadTime(raw_column.name, f"{raw_column.files[0].name}: {times.why}")
+                )
             elif times is not None:
                 finding = replace(
                     times,
@@ -105,68 +120,92 @@ def infer_table_types(
                     notes=finding.notes + times.notes,
                 )
         if finding.is_serial:
-            decimal = "," if raw.decimal == "," else format.decimal
+            decimal = "," if raw_column.decimal == "," else format.decimal
             format = replace(format, dates=SERIAL, decimal=decimal)
-        findings[raw.name] = finding
-    for raw in columns:
-        if raw.name in short and findings[raw.name].dtype != "time":
-            has_times = any(each.dtype == "time" for each in findings.values())
-            is_fixed = has_times and format.dates is not None
-            reading = read_short_times(
-                raw, _parse_context(raw, format), short[raw.name], is_fixed=is_fixed
+        findings[raw_column.name] = finding
+    for raw_column in columns:
+        if raw_column.name in short_times and findings[raw_column.name].dtype != "time":
+            has_times = any(inferred_type.dtype == "time" for inferred_type in findings.values())
+            has_fixed_order = has_times and format.dates is not None
+            parsed_times = read_short_times(
+                raw_column,
+                _parse_context(raw_column, format),
+                short_times[raw_column.name],
+                is_fixed=has_fixed_order,
             )
-            if not isinstance(reading, UnreadTime):
-                format, findings[raw.name] = replace(format, dates=reading[0]), reading[1]
-            elif is_time(raw):
-                raise BadInput(reading.problem, reading.remedy)
+            if not isinstance(parsed_times, UnreadTime):
+                format, findings[raw_column.name] = (
+                    replace(format, dates=parsed_times[0]),
+                    parsed_times[1],
+                )
+            elif is_time(raw_column):
+                raise BadInput(parsed_times.problem, parsed_times.remedy)
             else:
-                unparsed_columns.insert(0, reading)
-                notes.append(f"Check: {reading.problem}. {reading.remedy}")
-        elif (error := findings[raw.name].error) is not None:
-            unparsed_columns.insert(0, UnreadTime(raw.name, error.what, error.hint))
-        elif all(raw.name != each.column for each in unparsed_columns) and not is_outcome(raw):
-            dtype = findings[raw.name].dtype
-            if dtype in ("str", "int", "float") and (time := unrecognized_time(raw)):
+                unparsed_columns.insert(0, parsed_times)
+                notes.append(f"Check: {parsed_times.problem}. {parsed_times.remedy}")
+        elif (error := findings[raw_column.name].error) is not None:
+            unparsed_columns.insert(0, UnreadTime(raw_column.name, error.what, error.hint))
+        elif all(
+            raw_column.name != inferred_type.column for inferred_type in unparsed_columns
+        ) and not is_outcome(raw_column):
+            dtype = findings[raw_column.name].dtype
+            if dtype in ("str", "int", "float") and (time := unrecognized_time(raw_column)):
                 notes.append(f"Check: {time.problem}. {time.remedy}")
                 unparsed_columns += (
                     [time] if dtype == "str" else []
                 )  # numbers are usable as they are
-        notes += findings[raw.name].notes
-        if raw.parts and all(raw.name != time.column for time in unparsed_columns):
-            notes += filter(None, [unread_number_note(raw, values[raw.name], findings[raw.name])])
+        notes += findings[raw_column.name].notes
+        if raw_column.parts and all(raw_column.name != time.column for time in unparsed_columns):
+            notes += filter(
+                None,
+                [
+                    unread_number_note(
+                        raw_column, values[raw_column.name], findings[raw_column.name]
+                    )
+                ],
+            )
     if not any(finding.dtype == "time" for finding in findings.values()):
-        notes += doubts
+        notes += ambiguities
     return TableTypes(findings, format, notes, unparsed_columns)
 
 
-def _parse_context(raw: RawColumn, format: Format) -> Column:
+def _parse_context(raw_column: RawColumn, format: Format) -> Column:
     """Returns the context for test-parsing a column. The time zone is validated later."""
     format = replace(format, times=format.times or "UTC")
-    return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
+    return Column(
+        raw_column.files[0].name, raw_column.name, 1, format, format.decimal or raw_column.decimal
+    )
 
 
 def _infer_type(
-    raw: RawColumn, format: Format, values: ValueCounts | None, is_time: bool, is_outcome: bool
+    raw_column: RawColumn,
+    format: Format,
+    values: ValueCounts | None,
+    is_time: bool,
+    is_outcome: bool,
 ) -> InferredType:
     """Infers one type for a column that may be text in one file and typed in another."""
-    if raw.problem:
-        return InferredType(None, raw.problem)
-    typed = [_infer_from_typed(raw, part) for part in raw.typed]
+    if raw_column.problem:
+        return InferredType(None, raw_column.problem)
+    typed_findings = [_infer_from_typed(raw_column, part) for part in raw_column.typed]
     if values is not None:
-        typed.insert(
-            0, _infer_from_text(raw, _parse_context(raw, format), values, is_time, is_outcome)
+        typed_findings.insert(
+            0,
+            _infer_from_text(
+                raw_column, _parse_context(raw_column, format), values, is_time, is_outcome
+            ),
         )
-    if not typed:
+    if not typed_findings:
         return InferredType(None, NO_VALUES)
-    types = {finding.dtype for finding in typed}
+    types = {finding.dtype for finding in typed_findings}
     if types == {"int", "float"}:
-        return replace(typed[0], dtype="float")
-    if len(types) > 1 or (raw.has_numbers and types == {"str"}):
+        return replace(typed_findings[0], dtype="float")
+    if len(types) > 1 or (raw_column.has_numbers and types == {"str"}):
         return InferredType(None, "it mixes types. Use one type in all rows and files.")
-    return typed[0]
+    return typed_findings[0]
 
 
-def _infer_from_typed(raw: RawColumn, values: pa.Array) -> InferredType:
+def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
     dtype, reason = natural_type(values.type)
     if dtype and dtype.startswith("map"):
         return InferredType(None, "init does not support maps. Give each key its own column.")
@@ -182,62 +221,62 @@ def _infer_from_typed(raw: RawColumn, values: pa.Array) -> InferredType:
         )
     if pa.types.is_float64(values.type) and are_whole(values):
         # pandas stores whole numbers as floats as soon as one is missing.
-        has_gaps = values.null_count or values.is_nan().true_count
-        dtype = "int" if has_gaps or is_named_like_an_id(raw.name) else dtype
+        has_missing = values.null_count or values.is_nan().true_count
+        dtype = "int" if has_missing or is_named_like_an_id(raw_column.name) else dtype
     return InferredType(dtype, "" if dtype else reason)
 
 
 def _infer_from_text(
-    raw: RawColumn, column: Column, values: ValueCounts, is_time: bool, is_outcome: bool
+    raw_column: RawColumn, column: Column, values: ValueCounts, is_time: bool, is_outcome: bool
 ) -> InferredType:
     if not len(values.texts):
         return InferredType(None, NO_VALUES)
     finding = None
     if looks_like_dates(values):
-        finding = as_times(raw, column, values, is_required=is_time)
-    elif not raw.is_text:
-        finding = as_numbers(raw, column, values)
+        finding = as_times(raw_column, column, values, is_required=is_time)
+    elif not raw_column.is_text:
+        finding = as_numbers(raw_column, column, values)
     if finding is not None and finding.dtype != "str":
-        if is_outcome and pc.equal(raw.texts(), "None").true_count:
+        if is_outcome and pc.equal(raw_column.texts(), "None").true_count:
             finding.notes.append(
-                f"Check: {raw.name} contains 'None' ({raw.location_of('None')}), which is read as "
-                "null. If it means zero, replace it with 0."
+                f"Check: {raw_column.name} contains 'None' ({raw_column.location_of('None')}), "
+                "which is read as null. If it means zero, replace it with 0."
             )
         return finding
     if is_time:
-        return as_times(raw, column, values, is_required=True)
-    if not raw.is_text and _plain_type(column, raw.texts()) == "bool":
+        return as_times(raw_column, column, values, is_required=True)
+    if not raw_column.is_text and _plain_type(column, raw_column.texts()) == "bool":
         return InferredType("bool")
-    labels = as_labels(raw, is_outcome=is_outcome)
-    if labels.read_as and not raw.is_text:
-        dtype = _plain_type(column, replace_values(raw.texts(), labels.read_as))
+    labels = as_labels(raw_column, is_outcome=is_outcome)
+    if labels.read_as and not raw_column.is_text:
+        dtype = _plain_type(column, replace_values(raw_column.texts(), labels.read_as))
         labels.dtype = dtype if dtype in ("bool", "int") else "str"
     labels.notes += finding.notes if finding and labels.dtype == "str" else []
     return labels
 
 
-def _plain_type(column: Column, texts: pa.Array) -> str | None:
+def _plain_type(column: Column, strings: pa.Array) -> str | None:
     inference = TypeInference()
-    inference.see(column, texts.unique())
+    inference.see(column, strings.unique())
     return natural_type(inference.type)[0]
 
 
 def _parse_numeric_times(
-    raw: RawColumn, format: Format, finding: InferredType, *, is_required: bool
+    raw_column: RawColumn, format: Format, finding: InferredType, *, is_required: bool
 ) -> InferredType | None:
     """Parses a numeric column as timestamps. If ``is_required``, failure raises BadInput."""
     if finding.unit or finding.dtype is None:
         return None
-    column = _parse_context(raw, format)
-    parts = [replace_values(raw.texts(), finding.read_as)] if raw.parts else []
+    column = _parse_context(raw_column, format)
+    parts = [replace_values(raw_column.texts(), finding.read_as)] if raw_column.parts else []
     numbers = pa.concat_arrays(
-        [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
+        [cast_column(column, part, finding.dtype) for part in (*parts, *raw_column.typed)]
     )
     if are_years(numbers):  # they stay numbers, and a time is added beside them
         return None
-    times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
+    times = numbers_as_times(raw_column.name, column, numbers, is_required=is_required)
     if times is None:
-        times = _parse_times_leniently(raw, column, numbers, is_required=is_required)
+        times = _parse_times_leniently(raw_column, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
         hint = "If they are Unix timestamps, specify the unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _MIN_EPOCH_SECONDS:
@@ -246,15 +285,15 @@ def _parse_numeric_times(
                 "--time year,month. To continue without an event time, use --time none."
             )
         raise BadInput(
-            f"{raw.files[0].name}: cannot parse numbers such as {numbers.drop_null()[0]} in "
-            f"column {raw.name} as timestamps",
+            f"{raw_column.files[0].name}: cannot parse numbers such as {numbers.drop_null()[0]} in "
+            f"column {raw_column.name} as timestamps",
             hint,
         )
     return times
 
 
 def _parse_times_leniently(
-    raw: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
+    raw_column: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
 ) -> InferredType | None:
     """Parses numbers as timestamps, tolerating placeholders and a few invalid values."""
     is_placeholder = are_placeholders(numbers)
@@ -264,16 +303,19 @@ def _parse_times_leniently(
     is_unusable = pc.or_(is_placeholder, is_invalid)
     if not is_unusable.true_count or is_invalid.true_count > RARE_FRACTION * len(numbers):
         return None
-    valid = numbers.filter(pc.invert(is_unusable))
-    times = numbers_as_times(raw.name, column, valid, is_required=is_required)
+    valid_numbers = numbers.filter(pc.invert(is_unusable))
+    times = numbers_as_times(raw_column.name, column, valid_numbers, is_required=is_required)
     if times is None or times.dtype is None:
         # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
         return times if is_unusable.true_count <= RARE_FRACTION * len(numbers) else None
-    if raw.typed:  # a source's read_as= only applies to text
+    if raw_column.typed:  # a source's read_as= only applies to text
         raise BadInput(
-            f"{raw.files[0].name}: column {raw.name} mixes timestamps such as "
-            f"{valid.drop_null()[0]} with invalid values such as {numbers.filter(is_unusable)[0]}",
+            f"{raw_column.files[0].name}: column {raw_column.name} mixes timestamps such as "
+            f"{valid_numbers.drop_null()[0]} with invalid values such as "
+            f"{numbers.filter(is_unusable)[0]}",
             "Use null for missing timestamps.",
         )
-    times.read_as_empty(raw, raw.texts().filter(is_unusable).unique().to_pylist(), "not a time")
+    times.read_as_empty(
+        raw_column, raw_column.texts().filter(is_unusable).unique().to_pylist(), "not a time"
+    )
     return times

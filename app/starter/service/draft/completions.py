@@ -69,7 +69,10 @@ class OpenRows:
         for values in _numeric_encodings(column):
             sums = _sums(self._begun, values) - _sums(self._ended, values)
             means = (sums[is_open] / self._counts[is_open]).round(6)
-            if any(abs(correlation(means, each)) > noise_threshold for each in outcomes[is_open].T):
+            if any(
+                abs(correlation(means, outcome)) > noise_threshold
+                for outcome in outcomes[is_open].T
+            ):
                 return (
                     f"it may be written at {self._end}, and it predicts the outcome in rows whose "
                     f"{self._end} was still in the future"
@@ -92,5 +95,5 @@ def _numeric_encodings(column: Column) -> Iterator[Floats]:
         yield from (ranks, np.abs(ranks))
 
 
-def _sums(past: PriorEvents, values: Floats) -> Floats:
-    return np.asarray(np.nan_to_num(past.mean(values)) * past.count())
+def _sums(prior_events: PriorEvents, values: Floats) -> Floats:
+    return np.asarray(np.nan_to_num(prior_events.mean(values)) * prior_events.count())

@@ -49,7 +49,9 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
     units = [unit_and_topic(table.headers.get(name, name))[0] for name in names]
     if table.columns[names[0]].has_years:
         units[0] = "year"
-    units = [unit or usual for unit, usual in zip(units, itertools.cycle(COMBINATIONS[0]))]
+    units = [
+        unit or default_unit for unit, default_unit in zip(units, itertools.cycle(COMBINATIONS[0]))
+    ]
     if sorted(units) not in map(sorted, COMBINATIONS):
         raise BadInput(
             f"columns {', '.join(names)} cannot be combined into a timestamp",
@@ -134,8 +136,10 @@ def _add_event_time(table: Table, parts: TimeParts, hint: str = "") -> tuple[Tab
     name = unused_name("event_time", {*table.columns, *table.left_out})
     notes = [f"The event time of {table.name} is built from {parts}. {hint}"] if hint else []
     notes += other_calendar_notes(table, parts)
-    if missing := table.rows - parts.values.known:
-        notes.append(f"{missing:,} rows of {table.name} have no valid timestamp and are skipped.")
+    if missing_count := table.rows - parts.values.known:
+        notes.append(
+            f"{missing_count:,} rows of {table.name} have no valid timestamp and are skipped."
+        )
     return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name
 
 
@@ -158,12 +162,12 @@ def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
     is_usable = times.distinct >= _MIN_TIMES and times.times.max() <= SystemClock().now()
     if not (is_usable and table.is_complete and _EVENT_NAME_PATTERN.fullmatch(parts.topic)):
         return False
-    year, *others = parts.columns.values()
+    year, *other_parts = parts.columns.values()
     # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.
     has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _MIN_TIMES and (
         "year" in parts.columns or year != "time"
     )
-    return bool(others or parts.topic or has_fractions) or _is_panel(table, year)
+    return bool(other_parts or parts.topic or has_fractions) or _is_panel(table, year)
 
 
 def _is_panel(table: Table, year: str) -> bool:
@@ -175,7 +179,7 @@ def _is_panel(table: Table, year: str) -> bool:
     names = [n for n, c in table.columns.items() if c.is_key and n != year and c.distinct > 1]
     names = [n for n in names if table.columns[n].distinct <= table.rows / 2][:_MAX_KEYS]
     for key in (*itertools.combinations(names, 1), *itertools.combinations(names, 2)):
-        is_full = table.rows >= 0.6 * years.distinct * count_groups(key_codes(table, key))
-        if is_full and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:
+        is_dense = table.rows >= 0.6 * years.distinct * count_groups(key_codes(table, key))
+        if is_dense and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:
             return True
     return False

@@ -30,50 +30,59 @@ _SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
 
 def coverage_notes(choices: Choices) -> Iterator[str]:
     """Warns about periods with missing rows, failed joins, null values or a change of unit."""
-    main, time = choices.main, choices.time
-    if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
+    main_table, time = choices.main, choices.time
+    if not time or not len(
+        prediction_times := labeled_times(main_table.columns[time], choices.outcome)
+    ):
         return
-    predictions = drop_placeholder_times(predictions)
-    yield from _gap_notes(main, time, predictions)
+    prediction_times = drop_placeholder_times(prediction_times)
+    yield from _gap_notes(main_table, time, prediction_times)
     ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
-    past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
-    yield from _column_notes(main, time, [choices.outcome.column.name, *choices.inputs, *past], ids)
+    history_columns = [
+        n
+        for history in choices.histories
+        if history.table.name == main_table.name
+        for n in history.numbers
+    ]
+    yield from _column_notes(
+        main_table, time, [choices.outcome.column.name, *choices.inputs, *history_columns], ids
+    )
     for view in choices.views:
         table = view.table
         if isinstance(view, Facts):
-            rows = matching_rows(columns_of(main, view.columns), columns_of(table, view.keys))
-            if period := _describe_missing_period(numbers(main.columns[time]), rows < 0):
+            rows = matching_rows(columns_of(main_table, view.columns), columns_of(table, view.keys))
+            if period := _describe_missing_period(numbers(main_table.columns[time]), rows < 0):
                 yield (
-                    f"Check: {table.name} has no match for the rows of {main.name} {period}. If "
-                    "its export is incomplete, those rows will be missing features."
+                    f"Check: {table.name} has no match for the rows of {main_table.name} {period}. "
+                    "If its export is incomplete, those rows will be missing features."
                 )
         else:
-            yield from _gap_notes(table, view.time, predictions)
-            if table.name != main.name:
+            yield from _gap_notes(table, view.time, prediction_times)
+            if table.name != main_table.name:
                 names = [*view.numbers, *view.categories]
                 yield from _column_notes(table, view.time, names, [*view.keys])
 
 
-def _gap_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
+def _gap_notes(table: Table, time: str, prediction_times: Ints) -> Iterator[str]:
     """Warns if a table starts late, ends early or has an unusually long gap."""
     times = np.unique(drop_placeholder_times(table.columns[time].times))
     if len(times) < 2:
         return
     gaps = np.diff(times)
-    start, end = predictions[0], predictions[-1]
+    start, end = prediction_times[0], prediction_times[-1]
     # Nights and weekends recur, so they are among the usual gaps.
     typical_gap = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
     is_regular = typical_gap < 1.2 * gaps.min()
     min_gap = max((1.5 if is_regular else 4) * typical_gap, _MIN_GAP_FRACTION * (end - start))
     missing_periods = []
-    if times[0] - start > min_gap and (predictions < times[0]).mean() > _MIN_GAP_FRACTION:
+    if times[0] - start > min_gap and (prediction_times < times[0]).mean() > _MIN_GAP_FRACTION:
         missing_periods.append(f"before {_format_date(times[0])}")
     overlaps = np.minimum(times[1:], end) - np.maximum(times[:-1], start)
     for index in np.flatnonzero(overlaps > min_gap)[:3]:
         missing_periods.append(
             f"between {_format_date(times[index])} and {_format_date(times[index + 1])}"
         )
-    if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _MIN_GAP_FRACTION:
+    if end - times[-1] > min_gap and (prediction_times > times[-1]).mean() > _MIN_GAP_FRACTION:
         missing_periods.append(f"after {_format_date(times[-1])}")
     if missing_periods:
         yield (
@@ -125,19 +134,22 @@ def _describe_largest_change(times: Floats, values: pa.Array, *, is_id: bool) ->
 
 def _describe_missing_period(times: Floats, is_missing: Mask) -> str:
     """Describes the longest run of missing values, or returns "" if it is not significant."""
-    is_timed = is_plausible(times)
-    times, is_missing = times[is_timed], is_missing[is_timed]
+    has_valid_time = is_plausible(times)
+    times, is_missing = times[has_valid_time], is_missing[has_valid_time]
     if is_missing.all() or not is_missing.any():
         return ""
-    present_times, missing = np.unique(times[~is_missing]), times[is_missing]
-    missing = missing[~np.isin(missing, present_times)]
-    if not len(missing):
+    present_times, missing_times = np.unique(times[~is_missing]), times[is_missing]
+    missing_times = missing_times[~np.isin(missing_times, present_times)]
+    if not len(missing_times):
         return ""
-    runs = np.searchsorted(present_times, missing)
-    run = missing[runs == np.bincount(runs).argmax()]
-    if len(run) < _MIN_GAP_FRACTION * len(times) or is_missing.mean() ** len(run) > _MAX_P_VALUE:
+    run_ids = np.searchsorted(present_times, missing_times)
+    longest_run = missing_times[run_ids == np.bincount(run_ids).argmax()]
+    if (
+        len(longest_run) < _MIN_GAP_FRACTION * len(times)
+        or is_missing.mean() ** len(longest_run) > _MAX_P_VALUE
+    ):
         return ""
-    return f"from {_format_date(run.min())} to {_format_date(run.max())}"
+    return f"from {_format_date(longest_run.min())} to {_format_date(longest_run.max())}"
 
 
 def _describe_scale_change(times: Floats, values: Floats) -> str:
@@ -148,13 +160,19 @@ def _describe_scale_change(times: Floats, values: Floats) -> str:
         return ""
     slices = np.array_split(rows[np.argsort(times[rows], kind="stable")], count)
     # The change falls into some slice, so its neighbors are compared, too.
-    for before, after in (*pairwise(slices), *zip(slices, slices[2:], strict=False)):
-        old, new = np.abs(values[before]), np.abs(values[after])
-        is_later = times[before[0]] < times[before[-1]] and times[after[0]] < times[after[-1]]
-        if is_later and (differ_in_scale(old, new) or differ_in_scale(new, old)):
+    for earlier_rows, later_rows in (*pairwise(slices), *zip(slices, slices[2:], strict=False)):
+        old_magnitudes, new_magnitudes = np.abs(values[earlier_rows]), np.abs(values[later_rows])
+        is_later = (
+            times[earlier_rows[0]] < times[earlier_rows[-1]]
+            and times[later_rows[0]] < times[later_rows[-1]]
+        )
+        if is_later and (
+            differ_in_scale(old_magnitudes, new_magnitudes)
+            or differ_in_scale(new_magnitudes, old_magnitudes)
+        ):
             return (
-                f"jumps from about {np.median(old):,.6g} to {np.median(new):,.6g} around "
-                f"{_format_date(times[after[0]])}"
+                f"jumps from about {np.median(old_magnitudes):,.6g} "
+                f"to {np.median(new_magnitudes):,.6g} around {_format_date(times[later_rows[0]])}"
             )
     return ""
 

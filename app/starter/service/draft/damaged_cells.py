@@ -25,51 +25,51 @@ ROUNDED_PATTERN = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
 REEXPORT_HINT = "Export the column again as text, with all its digits."
 
 
-def describe_first_match(raw: RawColumn, pattern: str) -> str:
+def describe_first_match(raw_column: RawColumn, pattern: str) -> str:
     """Describes the first cell that matches a regular expression, or returns ""."""
-    for part in raw.parts:
+    for part in raw_column.parts:
         if (index := pc.index(pc.match_substring_regex(part.texts, pattern), True).as_py()) >= 0:
             text = part.texts[index].as_py()
-            return f"{part.file}, row {part.rows[index]}: {raw.name} is {text!r}"
+            return f"{part.file}, row {part.rows[index]}: {raw_column.name} is {text!r}"
     return ""
 
 
-def damaged_code_notes(raw: RawColumn, finding: InferredType) -> Iterator[str]:
+def damaged_code_notes(raw_column: RawColumn, finding: InferredType) -> Iterator[str]:
     """Warns about codes that were rounded or have two forms, such as 000142 and 142."""
-    if finding.dtype != "str" or not raw.parts:
+    if finding.dtype != "str" or not raw_column.parts:
         return
-    if cell := describe_first_match(raw, ROUNDED_PATTERN):
+    if cell := describe_first_match(raw_column, ROUNDED_PATTERN):
         yield (
             f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
             f"different ids may be merged, and joins on it may fail. {REEXPORT_HINT}"
         )
-    texts = raw.texts().drop_null().unique()
-    texts = texts.filter(pc.invert(pc.is_in(texts, pa.array([*finding.read_as], pa.string()))))
-    unpadded = pc.replace_substring_regex(texts, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
-    yield from _variant_notes(raw, texts, unpadded, min_pairs=1)
-    if is_named_like_an_id(raw.name):  # a few random ids differ only in case by chance
+    codes = raw_column.texts().drop_null().unique()
+    codes = codes.filter(pc.invert(pc.is_in(codes, pa.array([*finding.read_as], pa.string()))))
+    unpadded_codes = pc.replace_substring_regex(codes, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
+    yield from _variant_notes(raw_column, codes, unpadded_codes, min_pairs=1)
+    if is_named_like_an_id(raw_column.name):  # a few random ids differ only in case by chance
         yield from _variant_notes(
-            raw, texts, pc.utf8_lower(texts), max(1, RARE_FRACTION * len(texts))
+            raw_column, codes, pc.utf8_lower(codes), max(1, RARE_FRACTION * len(codes))
         )
 
 
 def _variant_notes(
-    raw: RawColumn, texts: pa.Array, normalized: pa.Array, min_pairs: float
+    raw_column: RawColumn, codes: pa.Array, normalized_codes: pa.Array, min_pairs: float
 ) -> Iterator[str]:
     """Warns if enough distinct strings have the same normalized form."""
-    forms, counts = normalized.value_counts().flatten()
+    forms, counts = normalized_codes.value_counts().flatten()
     ambiguous_forms = forms.filter(pc.greater(counts, 1))
     if len(ambiguous_forms) >= min_pairs:
-        first, second = texts.filter(pc.equal(normalized, ambiguous_forms[0]))[:2].to_pylist()
+        first, second = codes.filter(pc.equal(normalized_codes, ambiguous_forms[0]))[:2].to_pylist()
         suffix = (
             f" (as are {len(ambiguous_forms) - 1:,} similar pairs)"
             if len(ambiguous_forms) > 1
             else ""
         )
         yield (
-            f"Check: {raw.location_of(second)}: {raw.name} contains both {second!r} and {first!r} "
-            f"({raw.location_of(first)}). They are treated as distinct{suffix}. If they are the "
-            "same value, correct the file and run init again."
+            f"Check: {raw_column.location_of(second)}: {raw_column.name} contains both {second!r} "
+            f"and {first!r} ({raw_column.location_of(first)}). They are treated as "
+            f"distinct{suffix}. If they are the same value, correct the file and run init again."
         )
 
 
@@ -94,10 +94,15 @@ def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
     for name, values in zip(rows.column_names, rows.columns, strict=True):
         if pa.types.is_floating(values.type) and may_be_id_name(name):
             floats = values.to_numpy()
-            fractions = np.flatnonzero(np.floor(floats) < floats)
-            if 0 < len(fractions) <= (1 - MIN_PARSED_FRACTION) * (len(values) - values.null_count):
+            fractional_rows = np.flatnonzero(np.floor(floats) < floats)
+            if (
+                0
+                < len(fractional_rows)
+                <= (1 - MIN_PARSED_FRACTION) * (len(values) - values.null_count)
+            ):
                 yield (
-                    f"Check: {file}, row {fractions[0] + 1}: {name} is {floats[fractions[0]]}, so "
+                    f"Check: {file}, row {fractional_rows[0] + 1}: "
+                    f"{name} is {floats[fractional_rows[0]]}, so "
                     "the column is read as a quantity, not as a join key. If it is an id, correct "
                     "the non-integer values and run init again."
                 )

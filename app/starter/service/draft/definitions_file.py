@@ -94,10 +94,10 @@ class DefinitionsFile:
             text = f"key=({', '.join(keys)}), type=({', '.join(types)})"
         else:
             text = f"key={keys[0]}" + ("" if types == ["str"] else f", type={types[0]}")
-        topic = _entity_name(view.keys, view.table)
-        if (text, topic) not in self._entities:
-            self._entities[text, topic] = self._new_name(topic, f"{topic}_entity")
-        return self._entities[text, topic]
+        entity_name = _entity_name(view.keys, view.table)
+        if (text, entity_name) not in self._entities:
+            self._entities[text, entity_name] = self._new_name(entity_name, f"{entity_name}_entity")
+        return self._entities[text, entity_name]
 
     def _define_source(self, table: Table, time: str) -> str:
         lines = [f'"{table.name}"', f'table="lake.{table.name}"']
@@ -139,21 +139,21 @@ class DefinitionsFile:
             head += f"    hop={_render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
         if text not in self._views:
-            topic = _entity_name(view.keys, view.table)
-            candidates = [f"{topic}_facts"] if isinstance(view, Facts) else []
-            self._views[text] = self._new_name(*candidates, f"{topic}_{view.table.name}")
+            entity_name = _entity_name(view.keys, view.table)
+            candidates = [f"{entity_name}_facts"] if isinstance(view, Facts) else []
+            self._views[text] = self._new_name(*candidates, f"{entity_name}_{view.table.name}")
         return self._views[text]
 
     def _members(self) -> Iterator[str]:
         """Yields the service's views, aliased where key column names differ."""
-        uses = Counter(self.view_names)
+        use_counts = Counter(self.view_names)
         for view, name in zip(self._choices.views, self.view_names, strict=True):
             pairs = [(k, c) for k, c in zip(view.keys, view.columns, strict=True) if k != c]
             if not pairs:
                 yield name
                 continue
             role = name
-            if uses[name] > 1:
+            if use_counts[name] > 1:
                 kind = "facts" if isinstance(view, Facts) else view.table.name
                 role = self._new_name(f"{_entity_name(view.columns, self._choices.main)}_{kind}")
             key = ", ".join(f"{literal(key)}: {literal(column)}" for key, column in pairs)
@@ -185,16 +185,16 @@ def _window_parts(window: int, margin: str) -> tuple[str, str]:
 def _main_history_features(
     history: History, margin: str, *, is_forecast: bool
 ) -> Iterator[Feature]:
-    length, over = _render_period(history, margin)
-    yield count_name(history), f"f.count(){over}"
+    suffix, over_call = _render_period(history, margin)
+    yield count_name(history), f"f.count(){over_call}"
     for name in history.numbers:
-        yield f"{name}_mean{length}", f"f.mean({_render_column(name)}){over}"
+        yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
         if is_forecast:
             yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
             condition = f"{_render_column(name)} == {literal(value)}"
-            yield f"{name}_{value}_share{length}", f"f.mean({condition}){over}"
+            yield f"{name}_{value}_share{suffix}", f"f.mean({condition}){over_call}"
         yield f"{name}_last", f"f.last({_render_column(name)})"
 
 
@@ -206,24 +206,24 @@ def _linked_history_features(
     A windowed history includes an all-time count only if each entity is predicted once. Otherwise,
     the count would mostly reflect how late a row occurs in the data.
     """
-    for length, over in (_window_parts(window, margin) for window in history.windows):
-        yield f"count{length}", f"f.count(){over}"
+    for suffix, over_call in (_window_parts(window, margin) for window in history.windows):
+        yield f"count{suffix}", f"f.count(){over_call}"
     if is_predicted_once or not history.windows:
         yield "count", "f.count()"
-    length, over = _render_period(history, margin)
-    if over:
+    suffix, over_call = _render_period(history, margin)
+    if over_call:
         yield from _days_since(history.time, f"last_{history.time}")
     for name in history.numbers:
-        if over:
-            yield f"{name}_mean{length}", f"f.mean({_render_column(name)}){over}"
+        if over_call:
+            yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
         yield f"{name}_mean", f"f.mean({_render_column(name)})"
         if history.table.columns[name].dtype != "bool":
-            yield f"{name}_sum{length}", f"f.sum({_render_column(name)}){over}"
+            yield f"{name}_sum{suffix}", f"f.sum({_render_column(name)}){over_call}"
         yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
             condition = f"{_render_column(name)} == {literal(value)}"
-            yield f"{name}_{value}_count{length}", f"f.count().where({condition}){over}"
+            yield f"{name}_{value}_count{suffix}", f"f.count().where({condition}){over_call}"
             yield f"{name}_{value}_share", f"f.mean({condition})"
         yield f"{name}_last", f"f.last({_render_column(name)})"
 
@@ -250,10 +250,13 @@ def _current_value(name: str, value: str) -> Iterator[Feature]:
 
     ``last`` alone would skip a null and return the value from an expired version.
     """
-    latest, is_set = to_feature_name(f"{name}_last_set"), to_feature_name(f"{name}_is_set")
-    yield latest, f"f.last({value})"
-    yield is_set, f"f.last({value}.is_not_null())"
-    yield name, f'f.when(f.ref("{is_set}")).then(f.ref("{latest}")).otherwise(None)'
+    latest_name, is_set_name = (
+        to_feature_name(f"{name}_last_set"),
+        to_feature_name(f"{name}_is_set"),
+    )
+    yield latest_name, f"f.last({value})"
+    yield is_set_name, f"f.last({value}.is_not_null())"
+    yield name, f'f.when(f.ref("{is_set_name}")).then(f.ref("{latest_name}")).otherwise(None)'
 
 
 def _days_since(time: str, name: str) -> Iterator[Feature]:

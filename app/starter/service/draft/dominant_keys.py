@@ -41,12 +41,12 @@ def _suspicious_values(column: Column) -> dict[object, int]:
     values, rows = column.values.drop_null().value_counts().flatten()
     order = np.argsort(-np.asarray(rows), kind="stable")
     values, counts = values.take(order), np.asarray(rows)[order]
-    is_named = np.asarray(pc.match_substring_regex(values.cast(pa.string()), _PLACEHOLDER))
+    is_placeholder = np.asarray(pc.match_substring_regex(values.cast(pa.string()), _PLACEHOLDER))
     is_dominant = counts >= max(
         _DOMINANT_FRACTION * column.known, _DOMINANCE_RATIO * float(np.median(counts))
     )
     # Popularity falls off gradually, whereas a placeholder is far more common than the next value.
     for rank in range(1, min(_MAX_PLACEHOLDERS, len(counts) // _MIN_VALUES) + 1):
         is_dominant[:rank] |= counts[rank - 1] >= _DOMINANCE_RATIO * counts[rank]
-    is_suspicious = (is_dominant & (counts >= _MIN_ROWS)) | (is_named & (counts > 1))
+    is_suspicious = (is_dominant & (counts >= _MIN_ROWS)) | (is_placeholder & (counts > 1))
     return {values[int(n)].as_py(): int(counts[n]) for n in np.flatnonzero(is_suspicious)}

@@ -38,8 +38,8 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     should_drop = guidance.drops_duplicates.get(table.name)
     # An export may number its rows after they were duplicated.
     names = [name for name, column in table.columns.items() if not _is_counter(column, table)]
-    scalars = [table.columns[name] for name in names if "<" not in table.columns[name].dtype]
-    if should_drop is False or not names or any(column.is_unique for column in scalars):
+    scalar_columns = [table.columns[name] for name in names if "<" not in table.columns[name].dtype]
+    if should_drop is False or not names or any(column.is_unique for column in scalar_columns):
         return table
     rows = FileRows(table)
     codes = rows.codes(names)
@@ -49,7 +49,8 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     count = table.rows - len(unique_rows)
     summary = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
     id_column = next(
-        (c.name for c in scalars if _identifies_rows(as_key(take(c, unique_rows)), table)), ""
+        (c.name for c in scalar_columns if _identifies_rows(as_key(take(c, unique_rows)), table)),
+        "",
     )
     unreadable_columns = [
         n
@@ -87,8 +88,8 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     )
 
 
-def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
-    counters = " and ".join(name for name in table.columns if name not in compared)
+def _equal_rows_note(table: Table, compared_columns: Sequence[str], count: int) -> str:
+    counters = " and ".join(name for name in table.columns if name not in compared_columns)
     rows = "1 row" if count == 1 else f"{count:,} rows"
     qualifier = f" apart from {counters}" if counters else ", possibly by chance"
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove them"
@@ -99,8 +100,8 @@ def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
 
 
 def _is_counter(column: Column, table: Table) -> bool:
-    is_named = is_row_number_name(column.name) and not is_own_key(column.name, table.name)
-    return is_named and column.dtype == "int" and column.is_unique
+    has_counter_name = is_row_number_name(column.name) and not is_own_key(column.name, table.name)
+    return has_counter_name and column.dtype == "int" and column.is_unique
 
 
 def _identifies_rows(column: Column, table: Table) -> bool:
@@ -120,15 +121,17 @@ def _identifies_rows(column: Column, table: Table) -> bool:
 def _are_coincidences(rows: FileRows, names: Sequence[str]) -> bool:
     """Checks whether duplicates are likely coincidental, based on the near-duplicate rate."""
     codes = [rows.codes([name]) for name in names]
-    before = list(accumulate(codes, combine_codes, initial=rows.codes([])))
-    equal_pairs, expected, after = count_pairs(before.pop()), 0.0, rows.codes([])
+    prefix_codes = list(accumulate(codes, combine_codes, initial=rows.codes([])))
+    equal_pairs, expected_pairs, suffix_codes = count_pairs(prefix_codes.pop()), 0.0, rows.codes([])
     for name, column_codes in zip(reversed(names), reversed(codes), strict=True):
-        if (chance := rows.chance([name])) < _NEARLY_ALL:
-            near_misses = count_pairs(combine_codes(before[-1], after)) - equal_pairs
-            expected = max(expected, near_misses * chance / (1 - chance))
-        before.pop()
-        after = combine_codes(after, column_codes)
-    return equal_pairs <= 1.1 * expected + 4 * math.sqrt(expected)
+        if (match_probability := rows.chance([name])) < _NEARLY_ALL:
+            near_misses = count_pairs(combine_codes(prefix_codes[-1], suffix_codes)) - equal_pairs
+            expected_pairs = max(
+                expected_pairs, near_misses * match_probability / (1 - match_probability)
+            )
+        prefix_codes.pop()
+        suffix_codes = combine_codes(suffix_codes, column_codes)
+    return equal_pairs <= 1.1 * expected_pairs + 4 * math.sqrt(expected_pairs)
 
 
 def _drop_duplicates(rows: FileRows, unique_rows: Ints, names: Sequence[str]) -> Table:

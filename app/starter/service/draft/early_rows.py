@@ -18,33 +18,35 @@ _MIN_EXPLAINED, _NOISE_TERM = 0.02, 30
 
 
 def recent_row_note(
-    table: str, columns: Sequence[Column], past: PriorEvents, evidence: Evidence
+    table: str, columns: Sequence[Column], prior_events: PriorEvents, evidence: Evidence
 ) -> str:
     """Warns if rows just before a prediction are far more predictive than older rows."""
 
-    def explained(start: int, end: int) -> float:
-        counts = past.count(start, end)
-        rows = np.where(counts > 0, past.latest(end), -1)
+    def explained_variance(start: int, end: int) -> float:
+        counts = prior_events.count(start, end)
+        rows = np.where(counts > 0, prior_events.latest(end), -1)
         return max(map(evidence.explained, [counts, *(numbers(take(c, rows)) for c in columns)]))
 
-    limit = _MIN_EXPLAINED + _NOISE_TERM / len(evidence.rows)
+    threshold = _MIN_EXPLAINED + _NOISE_TERM / len(evidence.rows)
     for period, length in _PERIODS.items():
-        if (recent := explained(-length, 0)) <= limit:
+        if (recent_r2 := explained_variance(-length, 0)) <= threshold:
             continue
-        if recent > limit + 4 * (earlier := explained(-2 * length, -length)):
+        if recent_r2 > threshold + 4 * (earlier_r2 := explained_variance(-2 * length, -length)):
             return (
-                f"Check: rows in {table} from the last {period} explain {recent:.0%} of the "
-                f"outcome, compared with {max(earlier, 0):.0%} for the preceding {period}. If "
+                f"Check: rows in {table} from the last {period} explain {recent_r2:.0%} of the "
+                f"outcome, compared with {max(earlier_r2, 0):.0%} for the preceding {period}. If "
                 "their timestamps are rounded down, backdated or in another zone, the score is "
                 "too high: use each row's arrival time instead."
             )
     return ""
 
 
-def mixed_zone_notes(timed: Sequence[Table]) -> Iterator[str]:
+def mixed_zone_notes(timed_tables: Sequence[Table]) -> Iterator[str]:
     """Warns if UTC was assumed for some tables while others have explicit time zones."""
-    naive_tables = [table.name for table in timed if table.zone]
-    aware_tables = [table.name for table in timed if not table.zone and table.format.zone is None]
+    naive_tables = [table.name for table in timed_tables if table.zone]
+    aware_tables = [
+        table.name for table in timed_tables if not table.zone and table.format.zone is None
+    ]
     if naive_tables and aware_tables:
         yield (
             f"Check: timestamps in {', '.join(naive_tables)} have no time zone, unlike those in "

@@ -12,21 +12,23 @@ from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.views import Facts, History
 
 
-def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str]) -> None:
+def require_links(guidance: Guidance, routes: Routes, unused_reasons: Mapping[str, str]) -> None:
     """Raises BadInput unless every ``--link`` joins a table that the model uses."""
-    used_tables = set(routes.previous) - set(unused)
+    used_tables = set(routes.previous) - set(unused_reasons)
     for name in reversed(routes.previous):
         if name in used_tables:
             used_tables.add(routes.previous[name])
     for source, target in guidance.links:
         # Two columns are also connected if both are joined with a third.
-        joined = equivalent_columns(source, routes.followed)
-        if target in joined and any(
-            b in joined and b[0] in used_tables for _, b in routes.followed
+        joined_columns = equivalent_columns(source, routes.followed)
+        if target in joined_columns and any(
+            b in joined_columns and b[0] in used_tables for _, b in routes.followed
         ):
             continue
         tables = [target[0], source[0]]
-        reasons = [f"{n} is not used, because {unused[n]}." for n in tables if n in unused]
+        reasons = [
+            f"{n} is not used, because {unused_reasons[n]}." for n in tables if n in unused_reasons
+        ]
         joins = [
             f"{b[0]} is joined by {'.'.join(a)}={'.'.join(b)}."
             for a, b in routes.followed
@@ -41,13 +43,13 @@ def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str])
 
 def require_key(
     guidance: Guidance,
-    whole_key: Sequence[str],
-    by: Sequence[str],
+    full_key: Sequence[str],
+    split_key: Sequence[str],
     views: Sequence[History | Facts],
 ) -> None:
     """Raises BadInput unless ``--key`` is used for the split or as a view's key."""
-    has_view = any(set(view.columns) == set(whole_key) for view in views)
-    if guidance.key and set(guidance.key) != set(by) and not has_view:
+    has_view = any(set(view.columns) == set(full_key) for view in views)
+    if guidance.key and set(guidance.key) != set(split_key) and not has_view:
         raise BadInput(
             f"--key {','.join(guidance.key)} would have no effect, because the key is unique in "
             "every row",
@@ -60,14 +62,14 @@ def require_kept_columns(
     inputs: Collection[ColumnName],
     views: Sequence[History | Facts],
     screening: Screening,
-    unused: Mapping[str, str],
+    unused_reasons: Mapping[str, str],
 ) -> None:
     """Raises BadInput unless the model uses every column and table passed to ``--keep``."""
     used_columns = {screening.label(*column) for column in (*inputs, *_columns(views))}
     for table, name in sorted(guidance.keep):
         label = screening.label(table, name)
-        if table in unused:
-            hint = f"{table} is not used, because {unused[table]}. Otherwise, remove"
+        if table in unused_reasons:
+            hint = f"{table} is not used, because {unused_reasons[table]}. Otherwise, remove"
         elif not name or label in used_columns:
             continue
         elif label in screening.left_out:

@@ -43,13 +43,13 @@ class EndRowLeakDetector:
 
     def reason(self, column: Column) -> str:
         """Returns the reason why a column seems to copy one row's outcome, or ""."""
-        for name, (ends, others) in self._ends.items():
-            if self._effective_sample_size(ends) < _MIN_ROWS:
+        for name, (end_rows, other_rows) in self._ends.items():
+            if self._effective_sample_size(end_rows) < _MIN_ROWS:
                 continue
-            variance = self._explained_variance(column, ends)
+            variance = self._explained_variance(column, end_rows)
             if (
                 variance > LEAK_THRESHOLD
-                and self._explained_variance(column, others) < variance - 0.1
+                and self._explained_variance(column, other_rows) < variance - 0.1
             ):
                 label = self._outcome.column.name
                 return f"it leaks {label} from the {name} row with the same {self._key}"
@@ -57,13 +57,15 @@ class EndRowLeakDetector:
 
     def warning(self, column: Column) -> str:
         """Warns if a column predicts each entity's last row far better than earlier rows."""
-        last, earlier = self._ends["last"]
-        rows = min(self._effective_sample_size(last), self._effective_sample_size(earlier))
+        last_rows, earlier_rows = self._ends["last"]
+        rows = min(
+            self._effective_sample_size(last_rows), self._effective_sample_size(earlier_rows)
+        )
         if rows < _MIN_ROWS:
             return ""
         last_score, earlier_score = (
-            self._explained_variance(column, last),
-            self._explained_variance(column, earlier),
+            self._explained_variance(column, last_rows),
+            self._explained_variance(column, earlier_rows),
         )
         if last_score < max(2 * earlier_score, earlier_score + 0.05 + 3 / np.sqrt(rows)):
             return ""

@@ -43,20 +43,30 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     Picks the earliest time column within 60 days of the latest, comparing medians. ``known`` is the
     minimum fraction of non-null rows. Columns named like an end or update time are a last resort.
     """
-    times = [
+    time_columns = [
         column
         for name, column in table.columns.items()
         if column.dtype == "time" and column.known >= known * table.rows > 0
         if not _BIRTH_PATTERN.search(name) and column.distinct > 1
         if not (_DEATH_PATTERN.search(name) and column.known < _NEARLY_ALL * table.rows)
     ]
-    times = [column for column in times if not is_update_time(column.name)] or times
-    times = [column for column in times if not _END_PATTERN.search(column.name)] or times
-    times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
-    times = [c for c in times if not any(is_period_of(c, other) for other in times)]
-    medians = {column.name: float(np.median(column.times)) for column in times}
-    recent = [name for name in medians if max(medians.values()) - medians[name] < _MAX_EVENT_SPREAD]
-    return min(recent, key=lambda name: medians[name], default="")
+    time_columns = [
+        column for column in time_columns if not is_update_time(column.name)
+    ] or time_columns
+    time_columns = [
+        column for column in time_columns if not _END_PATTERN.search(column.name)
+    ] or time_columns
+    time_columns = [
+        column for column in time_columns if column.known >= _NEARLY_ALL * table.rows
+    ] or time_columns
+    time_columns = [
+        c for c in time_columns if not any(is_period_of(c, other) for other in time_columns)
+    ]
+    medians = {column.name: float(np.median(column.times)) for column in time_columns}
+    recent_columns = [
+        name for name in medians if max(medians.values()) - medians[name] < _MAX_EVENT_SPREAD
+    ]
+    return min(recent_columns, key=lambda name: medians[name], default="")
 
 
 def is_period_of(column: Column, time: Column) -> bool:
@@ -68,9 +78,9 @@ def is_period_of(column: Column, time: Column) -> bool:
     rows = np.flatnonzero(~np.isnan(times - periods))
     if not len(rows):
         return False
-    length = 1.12 * np.diff(np.unique(column.times)).min()  # February is that much shorter
-    low, middle, high = np.quantile((times - periods)[rows], [0.01, 0.5, 0.99])
-    if high - low > length or abs(middle) > length:
+    period_length = 1.12 * np.diff(np.unique(column.times)).min()  # February is that much shorter
+    low, median, high = np.quantile((times - periods)[rows], [0.01, 0.5, 0.99])
+    if high - low > period_length or abs(median) > period_length:
         return False
     # Periods follow each other without overlap, apart from a mistyped cell.
     steps = np.diff(periods[rows[np.lexsort((-periods[rows], times[rows]))]])
@@ -133,26 +143,28 @@ class Validity:
 
 def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
     """Finds the validity period of a table that stores successive versions per key."""
-    times = [column for column in table.columns.values() if column.dtype == "time"]
+    time_columns = [column for column in table.columns.values() if column.dtype == "time"]
     codes = key_codes(table, keys)
-    for start, end in itertools.permutations(times, 2):
+    for start, end in itertools.permutations(time_columns, 2):
         if start.known < _NEARLY_ALL * table.rows or not end.known:
             continue
         if is_end_of_validity(start.name):
             continue
-        is_named = _VALIDITY_PATTERN.search(start.name) and _END_PATTERN.search(end.name)
-        if not is_named and count_groups(codes) == table.rows:
+        has_validity_names = _VALIDITY_PATTERN.search(start.name) and _END_PATTERN.search(end.name)
+        if not has_validity_names and count_groups(codes) == table.rows:
             continue
         starts, ends = numbers(start), numbers(end)
         if (ends < starts).mean() > 1 - _NEARLY_ALL or not (ends > starts).any():
             continue
         order = np.lexsort((starts, codes))
         gaps = (starts[order][1:] - ends[order][:-1])[np.diff(codes[order]) == 0]
-        is_chain = len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
-        is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
-        if is_named or (is_chain and is_lasting):
-            revealing = [end.name, *_end_indicators(table, start, end)]
-            return Validity(start.name, end.name, revealing)
+        is_contiguous = (
+            len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
+        )
+        is_long_lived = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
+        if has_validity_names or (is_contiguous and is_long_lived):
+            leaking_columns = [end.name, *_end_indicators(table, start, end)]
+            return Validity(start.name, end.name, leaking_columns)
     return None
 
 

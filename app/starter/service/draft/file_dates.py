@@ -39,16 +39,20 @@ def date_order_notes(
 
     Raises BadInput if another order fits a file better, unless --dates was passed (``is_named``).
     """
-    files = [dates for raw, column in columns for dates in _parse_dates_by_file(raw, column)]
-    proven = [dates for dates in files if set(dates.by_order) == {order}]
-    verified_paths = {dates.path for dates in proven}
+    files = [
+        dates
+        for raw_column, column in columns
+        for dates in _parse_dates_by_file(raw_column, column)
+    ]
+    unambiguous_files = [dates for dates in files if set(dates.by_order) == {order}]
+    verified_paths = {dates.path for dates in unambiguous_files}
     verified_paths |= {dates.path for dates in files if _matches_file_name(dates, order)}
     ambiguous_paths = []
     for dates in (dates for dates in files if dates.path not in verified_paths):
         peers = [
-            each for each in files if each.column == dates.column and each.path in verified_paths
+            peer for peer in files if peer.column == dates.column and peer.path in verified_paths
         ]
-        spans = [int(np.ptp(each.by_order[order])) for each in peers if order in each.by_order]
+        spans = [int(np.ptp(peer.by_order[order])) for peer in peers if order in peer.by_order]
         if conflict := _order_conflict(dates, order, max(spans, default=None)):
             problem = f"{dates.path.name}: {dates.column} {conflict}"
             remedy = "Format that file's dates as 2025-01-31"
@@ -65,30 +69,30 @@ def date_order_notes(
         )
 
 
-def _parse_dates_by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
-    texts: dict[Path, list[pa.Array]] = {}
-    for part in raw.parts:
-        texts.setdefault(part.path, []).append(part.texts)
-    for path, parts in texts.items() if len(raw.files) > 1 else ():
+def _parse_dates_by_file(raw_column: RawColumn, column: Column) -> Iterator[_FileDates]:
+    strings_by_file: dict[Path, list[pa.Array]] = {}
+    for part in raw_column.parts:
+        strings_by_file.setdefault(part.path, []).append(part.texts)
+    for path, parts in strings_by_file.items() if len(raw_column.files) > 1 else ():
         values = ValueCounts.of(pa.concat_arrays(parts))
-        if by_order := parse_in_each_order(column, values):
-            yield _FileDates(path, raw.name, by_order)
+        if dates_by_order := parse_in_each_order(column, values):
+            yield _FileDates(path, raw_column.name, dates_by_order)
 
 
-def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> str:
+def _order_conflict(dates: _FileDates, order: str, typical_span: int | None) -> str:
     """Returns the reason why another date order fits better, or "".
 
-    ``usual_span`` is the longest period that another file covers.
+    ``typical_span`` is the longest period that another file covers.
     """
-    others = {name: times for name, times in dates.by_order.items() if name != order}
+    alternatives = {name: times for name, times in dates.by_order.items() if name != order}
     if order not in dates.by_order:
-        return f"seems to be {next(iter(others))}, but other files are {order}"
+        return f"seems to be {next(iter(alternatives))}, but other files are {order}"
     current_times = dates.by_order[order]
-    for other, times in others.items():
-        is_too_long = usual_span is not None and np.ptp(current_times) > _MAX_SPAN_RATIO * max(
-            usual_span, int(np.ptp(times)), DAY
+    for other_order, times in alternatives.items():
+        is_too_long = typical_span is not None and np.ptp(current_times) > _MAX_SPAN_RATIO * max(
+            typical_span, int(np.ptp(times)), DAY
         )
-        if _matches_file_name(dates, other):
+        if _matches_file_name(dates, other_order):
             reason = "which matches the file name"
         elif is_too_long:
             reason = "which better matches the time span of the other files"
@@ -96,7 +100,7 @@ def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> st
             continue
         return (
             f"covers {_format_date_range(current_times)} if it is {order} like other files, but "
-            f"{_format_date_range(times)} if it is {other}, {reason}"
+            f"{_format_date_range(times)} if it is {other_order}, {reason}"
         )
     return ""
 
@@ -118,10 +122,10 @@ def _matches_file_name(dates: _FileDates, order: str) -> bool:
 def _parse_month(name: str) -> int | None:
     """Extracts the month from a name such as 2026-11, 20261103, 11_2026 or nov."""
     year, month = r"(?:19|20)\d\d", r"(0[1-9]|1[0-2])"
-    for form in (
+    for pattern in (
         rf"(?<!\d){year}(?:[-_./ ]|/month=)?{month}(?:\d\d)?(?!\d)",
         rf"(?<!\d)(?<!\d[-_. ]){month}[-_. ]{year}(?!\d)",
     ):
-        if match := re.search(form, name):
+        if match := re.search(pattern, name):
             return int(match[1])
     return next(filter(None, map(month_number, re.findall(r"[^\W\d_]+", name.casefold()))), None)

@@ -27,8 +27,10 @@ def file_name_notes(table: Table) -> Iterator[str]:
     if len(set(names)) < 2 or all(map(_CHUNK_NAME_PATTERN.search, names)):
         return
     words = [re.findall(r"\d+|[^\W\d_]+", name) for name in names]
-    shared = set(words[0]).intersection(*words)
-    values = {"".join(word for word in each if word not in shared) for each in words}
+    common_words = set(words[0]).intersection(*words)
+    values = {
+        "".join(word for word in file_words if word not in common_words) for file_words in words
+    }
     is_period = all(map(_PERIOD_PATTERN.search, names)) or all(any(map(is_month, w)) for w in words)
     has_text = any(re.search(r"[^\W\d_]{3}", value) and not is_month(value) for value in values)
     if is_period and not has_text and event_time(table):
@@ -74,8 +76,10 @@ def _relative_names(files: Sequence[Path]) -> list[str]:
 def _has_column_with(table: Table, values: set[str]) -> bool:
     for column in table.columns.values():
         if column.is_key and column.distinct == len(values):
-            texts = pc.utf8_lower(column.values.unique().drop_null().cast(pa.string())).to_pylist()
-            normalized_values = {re.sub(r"[\W_]", "", text).lstrip("0") for text in texts}
+            strings = pc.utf8_lower(
+                column.values.unique().drop_null().cast(pa.string())
+            ).to_pylist()
+            normalized_values = {re.sub(r"[\W_]", "", text).lstrip("0") for text in strings}
             if normalized_values == {value.lstrip("0") for value in values}:
                 return True
     return False

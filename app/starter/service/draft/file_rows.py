@@ -45,7 +45,7 @@ class FileRows:
     def file_name(self, row: int) -> str:
         """Returns the name of a row's file, including the folder if it is ambiguous."""
         path = self.table.files[self.files[row]]
-        is_unambiguous = sum(each.name == path.name for each in self.table.files) == 1
+        is_unambiguous = sum(file.name == path.name for file in self.table.files) == 1
         return path.name if is_unambiguous else f"{path.parent.name}/{path.name}"
 
     def codes(self, names: Sequence[str]) -> Ints:
@@ -79,9 +79,9 @@ class FileRows:
 
     def is_unique_in_files(self, name: str) -> bool:
         """Checks whether a column is unique per file, ignoring duplicate rows."""
-        is_full = not self.table.columns[name].values.null_count
+        has_no_nulls = not self.table.columns[name].values.null_count
         count = count_groups(self._in_file([name]))
-        if not is_full or count < 0.9 * len(self.files):
+        if not has_no_nulls or count < 0.9 * len(self.files):
             return False
         return count == len(self.files) or count == count_groups(self._in_file(self.compared))
 
@@ -114,20 +114,23 @@ class FileRows:
         """Checks whether rows with the same id in different files match in another column."""
         successors = self.successors([name])
         rows = np.flatnonzero(successors >= 0)
-        for other in (each for each in self.compared if each != name and len(rows)):
-            codes = self.codes([other])
+        for other_name in (column for column in self.compared if column != name and len(rows)):
+            codes = self.codes([other_name])
             match_rate = float((codes[rows] == codes[successors[rows]]).mean())
-            if correct_for_chance(match_rate, self.chance([other])) > _MIN_AGREEMENT:
+            if correct_for_chance(match_rate, self.chance([other_name])) > _MIN_AGREEMENT:
                 return True
         return False
 
-    def are_equal_by_chance(self, *shared: str) -> bool:
+    def are_equal_by_chance(self, *shared_columns: str) -> bool:
         """Checks whether duplicates are about as common within files as across files."""
         equal_pairs, equal_pairs_within = (
             count_pairs(self.codes(self.compared)),
             count_pairs(self._in_file(self.compared)),
         )
-        pairs, pairs_within = count_pairs(self.codes(shared)), count_pairs(self._in_file(shared))
+        pairs, pairs_within = (
+            count_pairs(self.codes(shared_columns)),
+            count_pairs(self._in_file(shared_columns)),
+        )
         return equal_pairs_within > 0 and (
             equal_pairs - equal_pairs_within
         ) * pairs_within <= 2 * equal_pairs_within * (pairs - pairs_within)
@@ -136,6 +139,6 @@ class FileRows:
         return combine_codes(self.codes(names), self.files)
 
 
-def correct_for_chance(match_rate: float, chance: float) -> float:
+def correct_for_chance(match_rate: float, chance_rate: float) -> float:
     """Returns chance-corrected agreement: 0 at chance level and 1 if all values match."""
-    return (match_rate - chance) / (1 - chance) if chance < 1 else 0.0
+    return (match_rate - chance_rate) / (1 - chance_rate) if chance_rate < 1 else 0.0

@@ -49,26 +49,28 @@ class InferredType:
     notes: list[str] = field(default_factory=list)
     error: BadInput | None = None
 
-    def read_as_empty(self, raw: RawColumn, texts: Iterable[str], reason: str) -> None:
+    def read_as_empty(self, raw_column: RawColumn, strings: Iterable[str], reason: str) -> None:
         """Maps strings to null and adds a note with the reason, such as "probably a typo"."""
-        texts = list(texts)
-        if not texts:
+        strings = list(strings)
+        if not strings:
             return
-        self.read_as |= dict.fromkeys(texts)
-        suffix = f", like {format_examples(texts[1:])}" if texts[1:] else ""
-        count = pc.is_in(raw.texts(), pa.array(texts)).true_count if raw.parts else 0
+        self.read_as |= dict.fromkeys(strings)
+        suffix = f", like {format_examples(strings[1:])}" if strings[1:] else ""
+        count = (
+            pc.is_in(raw_column.texts(), pa.array(strings)).true_count if raw_column.parts else 0
+        )
         suffix += f" ({count:,} cells)" if count > 1 else ""
         self.notes.append(
-            f"{raw.location_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {reason}. "
-            "It is read as "
+            f"{raw_column.location_of(strings[0])}: {raw_column.name} is {strings[0]!r}, "
+            f"which is {reason}. It is read as "
             f"empty{suffix}: correct the file, or change read_as= in definitions.py."
         )
 
 
-def format_examples(texts: list[str]) -> str:
+def format_examples(strings: list[str]) -> str:
     """Formats up to three strings for a message, followed by a count of the rest."""
-    suffix = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
-    return ", ".join(map(repr, texts[:3])) + suffix
+    suffix = f" and {len(strings) - 3:,} more" if len(strings) > 3 else ""
+    return ", ".join(map(repr, strings[:3])) + suffix
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,15 +87,15 @@ class ValueCounts:
     @classmethod
     def of(cls, texts: pa.Array) -> ValueCounts:
         """Builds the value counts for a string column."""
-        distinct, counts = texts.drop_null().value_counts().flatten()
-        trimmed = pc.utf8_trim_whitespace(distinct)
-        is_missing = pc.is_in(pc.utf8_lower(trimmed), _NULL_MARKERS)
-        is_new = pc.and_(is_missing, pc.invert(pc.is_in(trimmed, MISSING)))
+        distinct_values, counts = texts.drop_null().value_counts().flatten()
+        trimmed_values = pc.utf8_trim_whitespace(distinct_values)
+        is_missing = pc.is_in(pc.utf8_lower(trimmed_values), _NULL_MARKERS)
+        is_custom_marker = pc.and_(is_missing, pc.invert(pc.is_in(trimmed_values, MISSING)))
         is_present = pc.invert(is_missing)
         return cls(
-            distinct.filter(is_present),
+            distinct_values.filter(is_present),
             counts.filter(is_present),
-            distinct.filter(is_new).to_pylist(),
+            distinct_values.filter(is_custom_marker).to_pylist(),
         )
 
     @property
@@ -101,9 +103,9 @@ class ValueCounts:
         """The number of non-null rows."""
         return int(pc.sum(self.counts).as_py() or 0)
 
-    def count_rows_with(self, texts: Iterable[str]) -> int:
-        """Counts the rows whose value is in ``texts``."""
-        mask = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
+    def count_rows_with(self, strings: Iterable[str]) -> int:
+        """Counts the rows whose value is in ``strings``."""
+        mask = pc.is_in(self.texts, pa.array(list(strings), pa.string()))
         return int(pc.sum(self.counts.filter(mask)).as_py() or 0)
 
     def share(self, pattern: str) -> float:
@@ -122,11 +124,11 @@ class ValueCounts:
         errors: dict[str, BadColumn] = {}
         max_bad_rows = max(2, RARE_FRACTION * self.rows) if self.rows >= _MIN_ROWS else 0
         while len(errors) <= _MAX_MISTAKES and self.count_rows_with(errors) <= max_bad_rows:
-            texts = self.without(errors)
+            strings = self.without(errors)
             try:
-                parse(texts)
+                parse(strings)
             except BadColumn as error:
-                errors[texts[error.index or 0].as_py()] = error
+                errors[strings[error.index or 0].as_py()] = error
             else:
                 return errors, True
         return errors, False

@@ -20,10 +20,10 @@ from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 
 
 def forecast_notes(
-    table: Table, series: Sequence[str], time: str, ahead: int, lag: int
+    table: Table, series: Sequence[str], time: str, horizon_us: int, lag: int
 ) -> Iterator[str]:
     """Yields notes on the forecast horizon and lag (µs), warning about extreme horizons."""
-    horizon = duration_text(ahead)
+    horizon = duration_text(horizon_us)
     yield f"The model forecasts {horizon} ahead."
     lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
     if not len(lengths):
@@ -31,24 +31,26 @@ def forecast_notes(
     step = _round_duration(float(np.median(lengths)))
     span = _round_duration(float(np.ptp(times[is_plausible(times)])))
     half_step = _round_duration(step / 2)
-    if lag != ahead:
+    if lag != horizon_us:
         yield (
             f"Months and years differ in length, so the lag is {duration_text(lag)}, which always "
             "spans the same number of rows."
         )
     yield from _newest_row_notes(table, series, time, lag, half_step)
-    if ahead < half_step:
+    if horizon_us < half_step:
         hint = (
             f"If a row only becomes available one step after its {time}, pass --ahead "
             f"{duration(step)}."
         )
-        if ahead < HOUR and ahead % MINUTE == 0:
-            hint += f" The unit m is minutes; for months, pass --ahead {30 * ahead // MINUTE}d."
+        if horizon_us < HOUR and horizon_us % MINUTE == 0:
+            hint += (
+                f" The unit m is minutes; for months, pass --ahead {30 * horizon_us // MINUTE}d."
+            )
         yield (
             f"Check: --ahead is {horizon}, but the rows of a series are about "
             f"{duration_text(step)} apart, so this is a one-step forecast. {hint}"
         )
-    elif ahead > span / 2 and table.is_complete:
+    elif horizon_us > span / 2 and table.is_complete:
         yield (
             f"Check: --ahead is {horizon}, but {table.name} covers only {duration_text(span)}, so "
             "most rows have no history to train on. Add earlier rows, or shorten --ahead."
@@ -60,12 +62,12 @@ def _newest_row_notes(
 ) -> Iterator[str]:
     """Yields a note that expresses the feature lag as a number of rows."""
     keys, times = [table.columns[name] for name in series], table.columns[time]
-    past = PriorEvents(keys, numbers(times), keys, times)
+    prior_events = PriorEvents(keys, numbers(times), keys, times)
     cutoff = -lag - (MARGIN if lag % DAY == 0 and follows_daylight_saving(table, time) else 0)
-    distances = past.count(cutoff)[past.count(end=cutoff) > 0] + 1
+    distances = prior_events.count(cutoff)[prior_events.count(end=cutoff) > 0] + 1
     if not len(distances):
         return
-    low, high = (int(each) for each in np.quantile(distances, [0.05, 0.95], method="nearest"))
+    low, high = (int(value) for value in np.quantile(distances, [0.05, 0.95], method="nearest"))
     count = f"{low:,}" if low == high else f"{low:,} to {high:,}"
     row = "the previous row" if high == 1 else f"{count} rows back"
     note = (
@@ -86,15 +88,15 @@ def _round_duration(length: float) -> int:
 
 
 def lagged_table_notes(
-    main: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
+    main_table: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
 ) -> Iterator[str]:
     """Warns that the lag hides planned events, such as promotions, in linked tables."""
     kept_tables = {table for table, _ in guidance.keep}
-    for view in (each for each in views if each.time and each.table.name != main.name):
+    for view in (each for each in views if each.time and each.table.name != main_table.name):
         name = screening.origin(view.table.name, view.keys[0])[0]
         prefix = "Check: despite --keep, the" if name in kept_tables else "The"
         yield (
             f"{prefix} forecast only uses rows in {name} that are older than the --ahead horizon. "
-            f"To use planned values, add them to the file for {main.name}, and pass them to "
+            f"To use planned values, add them to the file for {main_table.name}, and pass them to "
             "--keep."
         )

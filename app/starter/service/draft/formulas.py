@@ -43,10 +43,13 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
     ]
     is_positive = outcome > 0
     if is_positive.sum() >= _MIN_ROWS:
-        positive = {name: values[is_positive] for name, values in quantities.items()}
+        positive_quantities = {name: values[is_positive] for name, values in quantities.items()}
         # The plain terms stand in for factors such as (1 - discount).
         trials.append(
-            ({**_log_terms(positive), **_linear_terms(positive)}, np.log(outcome[is_positive]))
+            (
+                {**_log_terms(positive_quantities), **_linear_terms(positive_quantities)},
+                np.log(outcome[is_positive]),
+            )
         )
     is_complete = ~np.isnan(
         np.column_stack([quantities[name] for name in candidates] or [outcome])
@@ -55,8 +58,8 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
         if names := _minimal_columns(terms, target, _is_linear_fit):
             return names
     if _MIN_ROWS <= is_complete.sum() < _MIN_FIT_FRACTION * len(outcome):
-        complete = {name: quantities[name][is_complete] for name in candidates}
-        return formula_columns(complete, outcome[is_complete])
+        complete_quantities = {name: quantities[name][is_complete] for name in candidates}
+        return formula_columns(complete_quantities, outcome[is_complete])
     return []
 
 
@@ -83,7 +86,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
         while len(selected_terms) > 1:
             fit_errors = {
                 name: _curve_fit_error(
-                    [terms[each] for each in selected_terms if each != name], outcome
+                    [terms[term] for term in selected_terms if term != name], outcome
                 )
                 for name in selected_terms
             }
@@ -101,11 +104,15 @@ def _curve_fit_error(terms: Sequence[Floats], target: Floats) -> float:
     factors = _design_matrix(terms).T
     products = itertools.combinations_with_replacement(factors, 3)
     design = np.column_stack([a * b * c for a, b, c in products])
-    is_tested = np.arange(len(target)) % 3 == 0
-    train = design[~is_tested]
-    errors = (target - design @ (_inverse(train.T @ train) @ (train.T @ target[~is_tested]))) ** 2
+    is_test_row = np.arange(len(target)) % 3 == 0
+    train_design = design[~is_test_row]
+    errors = (
+        target
+        - design
+        @ (_inverse(train_design.T @ train_design) @ (train_design.T @ target[~is_test_row]))
+    ) ** 2
     # A polynomial is far off in the few rows with extreme values.
-    rows = is_tested & (errors <= np.quantile(errors[is_tested], 0.98))
+    rows = is_test_row & (errors <= np.quantile(errors[is_test_row], 0.98))
     variance = target[rows].var()
     return float(errors[rows].mean() / variance) if variance else 1.0
 
@@ -115,20 +122,22 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
 
     ``classes`` is one-hot encoded, or a single 0/1 column for a binary target.
     """
-    usable = [c for c in classes.T if _MIN_CLASS_ROWS <= c.sum() <= len(c) - _MIN_CLASS_ROWS]
-    if classes.shape[1] > _MAX_CLASSES or not usable:
+    usable_classes = [
+        c for c in classes.T if _MIN_CLASS_ROWS <= c.sum() <= len(c) - _MIN_CLASS_ROWS
+    ]
+    if classes.shape[1] > _MAX_CLASSES or not usable_classes:
         return []
     for terms in (_linear_terms(quantities), _log_terms(quantities)):
         # With ordinal classes, only the lowest and highest are separable by one threshold.
         column_sets = [
-            set(_minimal_columns(terms, each, _is_threshold_rule, _SHORTLIST_SIZE))
-            for each in usable
+            set(_minimal_columns(terms, class_indicator, _is_threshold_rule, _SHORTLIST_SIZE))
+            for class_indicator in usable_classes
         ]
         for names in column_sets:
             if names and column_sets.count(names) >= min(2, classes.shape[1]):
                 return [name for name in quantities if name in names]
     if classes.shape[1] == 1:
-        is_true = usable[0] > 0
+        is_true = usable_classes[0] > 0
         return _find_condition_columns(quantities, categories, is_true) or _find_condition_columns(
             quantities, categories, ~is_true
         )
@@ -141,12 +150,14 @@ def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
         name: np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
         for name, values in categories.items()
     }
-    single_column_scores = {name: group_agreement(each, outcomes) for name, each in codes.items()}
+    single_column_scores = {
+        name: group_agreement(column_codes, outcomes) for name, column_codes in codes.items()
+    }
     candidates = sorted(codes, key=lambda name: -single_column_scores[name])[:_MAX_LOOKUPS]
     for a, b in itertools.combinations(candidates, 2):
-        pairs = codes[a] * (codes[b].max() + 1) + codes[b]
-        is_repeated = len(pairs) >= 10 * np.count_nonzero(np.bincount(pairs))
-        if is_repeated and group_agreement(pairs, outcomes) > 0.999:
+        pair_codes = codes[a] * (codes[b].max() + 1) + codes[b]
+        is_repeated = len(pair_codes) >= 10 * np.count_nonzero(np.bincount(pair_codes))
+        if is_repeated and group_agreement(pair_codes, outcomes) > 0.999:
             return [name for name in categories if name in (a, b)]
     return []
 
@@ -203,9 +214,9 @@ def _minimal_columns(
     ):
         return []
     for name in reversed(list(selected_terms)):
-        remaining_terms = [each for each in selected_terms if each != name]
+        remaining_terms = [term for term in selected_terms if term != name]
         if remaining_terms and predicate(
-            _design_matrix([terms[each] for each in remaining_terms]), target
+            _design_matrix([terms[term] for term in remaining_terms]), target
         ):
             selected_terms = remaining_terms
     return list(dict.fromkeys(column for name in selected_terms for column in name))
@@ -240,14 +251,14 @@ def _is_threshold_rule(design: Floats, target: Floats) -> bool:
     weights = np.zeros(design.shape[1])
     for _ in range(20):
         probability = 1 / (1 + np.exp(-np.clip(design @ weights, -30, 30)))
-        curvature = design.T @ (design * (probability * (1 - probability))[:, None])
-        step = _inverse(curvature) @ (design.T @ (target - probability))
+        hessian = design.T @ (design * (probability * (1 - probability))[:, None])
+        step = _inverse(hessian) @ (design.T @ (target - probability))
         weights += step
         score = design @ weights
-        errors = ((score > 0) != (target > 0)).sum()
-        if not errors or np.abs(step).max() < 1e-3:
+        error_count = ((score > 0) != (target > 0)).sum()
+        if not error_count or np.abs(step).max() < 1e-3:
             break
-    if errors > _MAX_VIOLATION_FRACTION * minority_count:
+    if error_count > _MAX_VIOLATION_FRACTION * minority_count:
         return False
     # In a gap between two clusters, fewer rows are near the threshold than a little farther out.
     distance = np.abs(score) / score.std()
@@ -256,20 +267,26 @@ def _is_threshold_rule(design: Floats, target: Floats) -> bool:
 
 def _find_condition_columns(quantities: Columns, categories: Columns, is_member: Mask) -> list[str]:
     """Returns the columns in a class-defining rule, like ``amount > 100 and age < 30``."""
-    excluded = {}
+    exclusion_masks = {}
     for name, values in quantities.items():
-        inside, outside = values[is_member], values[~is_member]
-        if not np.isnan(inside).any():
-            excluded[name] = ~((outside >= inside.min()) & (outside <= inside.max()))
+        member_values, other_values = values[is_member], values[~is_member]
+        if not np.isnan(member_values).any():
+            exclusion_masks[name] = ~(
+                (other_values >= member_values.min()) & (other_values <= member_values.max())
+            )
     for name, values in categories.items():
-        filled = np.nan_to_num(values, nan=np.inf)
-        if 10 * len(np.unique(filled[is_member])) <= is_member.sum():
-            excluded[name] = ~np.isin(filled[~is_member], filled[is_member])
-    remaining = np.ones(int((~is_member).sum()), dtype=bool)
+        filled_values = np.nan_to_num(values, nan=np.inf)
+        if 10 * len(np.unique(filled_values[is_member])) <= is_member.sum():
+            exclusion_masks[name] = ~np.isin(filled_values[~is_member], filled_values[is_member])
+    is_unexplained = np.ones(int((~is_member).sum()), dtype=bool)
     names: list[str] = []
-    while excluded and len(names) < _MAX_CONDITIONS:
-        names.append(max(excluded, key=lambda name: (excluded[name] & remaining).sum()))
-        remaining &= ~excluded.pop(names[-1])
-        if remaining.sum() <= _MAX_VIOLATION_FRACTION * min(is_member.sum(), len(remaining)):
+    while exclusion_masks and len(names) < _MAX_CONDITIONS:
+        names.append(
+            max(exclusion_masks, key=lambda name: (exclusion_masks[name] & is_unexplained).sum())
+        )
+        is_unexplained &= ~exclusion_masks.pop(names[-1])
+        if is_unexplained.sum() <= _MAX_VIOLATION_FRACTION * min(
+            is_member.sum(), len(is_unexplained)
+        ):
             return names
     return []

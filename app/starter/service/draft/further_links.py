@@ -20,19 +20,24 @@ _NEARLY_ALL = 0.98
 
 
 def equivalent_columns(
-    column: ColumnName, followed: Sequence[tuple[ColumnName, ColumnName]]
+    column: ColumnName, followed_links: Sequence[tuple[ColumnName, ColumnName]]
 ) -> set[ColumnName]:
     """Returns ``column`` and all columns joined to it, directly or transitively."""
-    joined = {column}
-    while new_columns := {end for pair in followed if joined & set(pair) for end in pair} - joined:
-        joined |= new_columns
-    return joined
+    joined_columns = {column}
+    while (
+        new_columns := {
+            end for pair in followed_links if joined_columns & set(pair) for end in pair
+        }
+        - joined_columns
+    ):
+        joined_columns |= new_columns
+    return joined_columns
 
 
 def unfollowed_links(
     tables: Mapping[str, Table],
     links: Links,
-    followed: Sequence[tuple[ColumnName, ColumnName]],
+    followed_links: Sequence[tuple[ColumnName, ColumnName]],
     is_redundant: Callable[[Link], bool],
 ) -> list[Link]:
     """Returns the foreign keys that the existing joins do not imply."""
@@ -40,31 +45,34 @@ def unfollowed_links(
     def is_key(column: ColumnName) -> bool:
         return is_unique(tables[column[0]], links.whole_key(*column))
 
-    reached = {table for pair in followed for table, _ in pair}
-    others = [
+    joined_tables = {table for pair in followed_links for table, _ in pair}
+    other_links = [
         link if is_key(link.target) else Link(link.target, link.source)
         for link in dict.fromkeys(links.certain)
-        if link.tables <= reached and {link.source, link.target} not in map(set, followed)
+        if link.tables <= joined_tables
+        and {link.source, link.target} not in map(set, followed_links)
         if is_key(link.target) or is_key(link.source)
     ]
-    unfollowed = [
+    remaining_links = [
         link
-        for link in others
-        if link.target not in equivalent_columns(link.source, followed)
+        for link in other_links
+        if link.target not in equivalent_columns(link.source, followed_links)
         if link in links.named or not is_redundant(link)
     ]
-    for link in unfollowed:  # on the second way to a table, none of its own links is implied
-        unfollowed += [k for k in others if k.source[0] == link.target[0] and k not in unfollowed]
-    return unfollowed
+    for link in remaining_links:  # on the second way to a table, none of its own links is implied
+        remaining_links += [
+            k for k in other_links if k.source[0] == link.target[0] and k not in remaining_links
+        ]
+    return remaining_links
 
 
-def is_redundant_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
-    """Checks whether a foreign key duplicates a column of the joined table ``near``."""
-    rows = matching_rows(columns_of(table, join.other_columns), columns_of(near, join.columns))
-    for owner, name in links.same_keys((table.name, column)):
-        if owner == near.name and (rows >= 0).any():
+def is_redundant_key(table: Table, column: str, neighbor: Table, join: Join, links: Links) -> bool:
+    """Checks whether a foreign key duplicates a column of the joined table ``neighbor``."""
+    rows = matching_rows(columns_of(table, join.other_columns), columns_of(neighbor, join.columns))
+    for table_name, name in links.same_keys((table.name, column)):
+        if table_name == neighbor.name and (rows >= 0).any():
             codes, joined_codes = shared_codes(
-                [table.columns[column]], [take(near.columns[name], rows)]
+                [table.columns[column]], [take(neighbor.columns[name], rows)]
             )
             if np.mean((codes == joined_codes)[rows >= 0]) >= _NEARLY_ALL:
                 return True

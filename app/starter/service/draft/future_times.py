@@ -19,18 +19,18 @@ def is_plausible(times: Ints | Floats) -> Mask:
 
     If all times are over a year in the future, they are assumed to be shifted and all are accepted.
     """
-    is_near = times <= SystemClock().now() + 365 * DAY
-    return is_near if is_near.any() else ~np.isnan(times)
+    is_in_range = times <= SystemClock().now() + 365 * DAY
+    return is_in_range if is_in_range.any() else ~np.isnan(times)
 
 
 def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
     """Warns about future event times. ``sources`` pairs tables with a time column or ""."""
-    latest, notes = SystemClock().now() + FUTURE_TOLERANCE, []
+    max_time, notes = SystemClock().now() + FUTURE_TOLERANCE, []
     for table, name in sources:
         if not name or name not in table.columns:
             continue
         times = table.columns[name].times
-        if not (count := int((times > latest).sum())):
+        if not (count := int((times > max_time).sum())):
             continue
         year = times.max().astype("datetime64[us]").astype("datetime64[Y]")
         problem = f"column {name} in {table.name} is in the future (up to {year})"

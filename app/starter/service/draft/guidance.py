@@ -22,7 +22,7 @@ LINK_BY_REGION_HINT = (
 )
 
 
-def no_answer(question: str, answers: Sequence[str]) -> str:
+def no_answer(question: str, choices: Sequence[str]) -> str:
     """A prompt callback for non-interactive use that always returns an empty string."""
     return ""
 
@@ -63,7 +63,7 @@ class Guidance:
 
 def read_guidance(
     tables: Sequence[Table],
-    predicted: ColumnName,
+    label_column: ColumnName,
     *,
     key: Sequence[str],
     link: Sequence[str],
@@ -71,52 +71,54 @@ def read_guidance(
     ask: PromptCallback,
 ) -> Guidance:
     """Resolves command-line options to columns. Raises BadInput for invalid options."""
-    main = next(table for table in tables if table.name == predicted[0])
+    main_table = next(table for table in tables if table.name == label_column[0])
 
-    def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
-        return find_option_column(among, predicted, spelling, option)
+    def resolve_column(query: str, option: str, search_tables: Sequence[Table]) -> ColumnName:
+        return find_option_column(search_tables, label_column, query, option)
 
-    def key_column(spelling: str) -> str:
-        table, name = find(spelling, "--key", tables)
-        if table != main.name:
+    def key_column(query: str) -> str:
+        table, name = resolve_column(query, "--key", tables)
+        if table != main_table.name:
             raise BadInput(
-                f"--key requires a column from {main.name}, but {name} is in {table}",
-                f"Add that column to the file for {main.name}.",
+                f"--key requires a column from {main_table.name}, but {name} is in {table}",
+                f"Add that column to the file for {main_table.name}.",
             )
         return name
 
     links: list[tuple[ColumnName, ColumnName]] = []
-    unlinked: set[ColumnName] = set()
+    unlinked_columns: set[ColumnName] = set()
     for text in link:
-        left, equals, right = (part.strip() for part in text.partition("="))
-        if not (left and equals and right):
+        left, separator, right = (part.strip() for part in text.partition("="))
+        if not (left and separator and right):
             raise BadInput(
                 f"--link {text} must specify two columns",
                 "Use --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
             )
-        source = find(left, "--link", tables)
+        source = resolve_column(left, "--link", tables)
         if right.casefold() == "none":
-            unlinked.add(source)
+            unlinked_columns.add(source)
             continue
-        others = [table for table in tables if table.name != source[0]]
-        if not others or right.casefold().startswith(f"{source[0]}."):
+        other_tables = [table for table in tables if table.name != source[0]]
+        if not other_tables or right.casefold().startswith(f"{source[0]}."):
             raise BadInput(
                 f"--link {text} must join two different tables",
                 "Add the other table with --data, and pass --link TABLE.COLUMN=TABLE.COLUMN.",
             )
-        links.append((source, find(right, "--link", others)))
-    if conflicts := unlinked & {end for ends in links for end in ends}:
+        links.append((source, resolve_column(right, "--link", other_tables)))
+    if conflicts := unlinked_columns & {end for ends in links for end in ends}:
         raise BadInput(
             f"--link both sets and removes a link for {'.'.join(min(conflicts))}",
             "Remove one of the two options.",
         )
-    table_names = {table.name for table in tables if table is not main} - set(main.columns)
+    table_names = {table.name for table in tables if table is not main_table} - set(
+        main_table.columns
+    )
     return Guidance(
         key=tuple(dict.fromkeys(key_column(name) for name in split_names(key))),
         links=tuple(links),
-        unlinked=frozenset(unlinked),
+        unlinked=frozenset(unlinked_columns),
         keep=frozenset(
-            (name, "") if name in table_names else find(name, "--keep", tables)
+            (name, "") if name in table_names else resolve_column(name, "--keep", tables)
             for name in split_names(keep)
         ),
         ask=ask,
@@ -124,11 +126,11 @@ def read_guidance(
 
 
 def find_option_column(
-    tables: Sequence[Table], predicted: ColumnName, spelling: str, option: str
+    tables: Sequence[Table], label_column: ColumnName, query: str, option: str
 ) -> ColumnName:
     """Resolves an option's value to a column. Raises BadInput if it is unsuitable."""
-    table, column = _find_column(tables, predicted[0], spelling, option)
-    if (table.name, column.name) == predicted:
+    table, column = _find_column(tables, label_column[0], query, option)
+    if (table.name, column.name) == label_column:
         raise BadInput(
             f"{option} cannot use the target column {column.name}",
             f"Pass a different column to {option}.",
@@ -152,12 +154,12 @@ def split_names(options: Sequence[str]) -> list[str]:
 
 
 def _find_column(
-    tables: Sequence[Table], main: str, spelling: str, option: str
+    tables: Sequence[Table], main_name: str, query: str, option: str
 ) -> tuple[Table, Column]:
     """Finds a column, preferring the main table if several tables have it."""
-    if main_tables := [table for table in tables if table.name == main]:
+    if main_tables := [table for table in tables if table.name == main_name]:
         try:
-            return find_column(main_tables, spelling, option)
+            return find_column(main_tables, query, option)
         except BadInput:
             pass
-    return find_column(tables, spelling, option)
+    return find_column(tables, query, option)

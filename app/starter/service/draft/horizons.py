@@ -60,10 +60,10 @@ def horizon_from_name(table: Table, time: str, label: str) -> int:
     name = label.casefold()
     if _PAST_WORDS_PATTERN.search(name):
         return 0
-    is_forward = re.search(rf"(^|_)({_FUTURE_WORDS})(_|\d|$)", name)
-    for spellings, unit in _UNITS.items():
-        match = re.search(rf"(?:(\d+)_?|(?:^|_)(?:next|following)_)({spellings})(_|$)", name)
-        if not match or (match[2] == "m" and not is_forward):  # as in temperature_2m
+    has_future_word = re.search(rf"(^|_)({_FUTURE_WORDS})(_|\d|$)", name)
+    for unit_pattern, unit in _UNITS.items():
+        match = re.search(rf"(?:(\d+)_?|(?:^|_)(?:next|following)_)({unit_pattern})(_|$)", name)
+        if not match or (match[2] == "m" and not has_future_word):  # as in temperature_2m
             continue
         is_minutes = match[2] == "m" and np.ptp(table.columns[time].times) < 60 * DAY
         return _round_up(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
@@ -90,10 +90,17 @@ def choose_separation(
     )
     if not is_forecast:
         overlaps = {
-            each: _autocorrelation_span(table, time, outcome, each) for each in (*subjects, ())
+            subject_key: _autocorrelation_span(table, time, outcome, subject_key)
+            for subject_key in (*subjects, ())
         }
         if any(overlaps.values()):
-            key = max(overlaps, key=lambda each: (bool(each and overlaps[each]), overlaps[each]))
+            key = max(
+                overlaps,
+                key=lambda subject_key: (
+                    bool(subject_key and overlaps[subject_key]),
+                    overlaps[subject_key],
+                ),
+            )
         if not horizon:
             horizon = overlaps[key]
             entity_clause = f" for the same {' and '.join(key)}" if key else ""
@@ -124,23 +131,23 @@ def _depends_on_time(table: Table, time: str, outcome: Outcome) -> bool:
     return max(time_agreement, explained_variance(times[rows], outcomes[rows])) > _MAX_TIME_EFFECT
 
 
-def duration_text(length: int) -> str:
+def duration_text(duration: int) -> str:
     """Formats a duration (µs) in words, such as "7 days"."""
-    count, unit = duration_parts(length)
+    count, unit = duration_parts(duration)
     return f"{count} {unit.removesuffix('s') if count == 1 else unit}"
 
 
-def duration_parts(length: int) -> tuple[int, str]:
+def duration_parts(duration: int) -> tuple[int, str]:
     """Returns a duration (µs) as a count and the largest unit that divides it."""
     units = {"days": DAY, "hours": HOUR, "minutes": _MINUTE, "seconds": SECOND}
     units |= {"milliseconds": MILLISECOND, "microseconds": 1}
-    unit = next(name for name, size in units.items() if length % size == 0)
-    return length // units[unit], unit
+    unit = next(name for name, size in units.items() if duration % size == 0)
+    return duration // units[unit], unit
 
 
-def _round_up(length: float) -> int:
-    unit = DAY if length >= 3 * DAY else HOUR if length >= 3 * HOUR else _MINUTE
-    return math.ceil(length / unit) * unit
+def _round_up(duration: float) -> int:
+    unit = DAY if duration >= 3 * DAY else HOUR if duration >= 3 * HOUR else _MINUTE
+    return math.ceil(duration / unit) * unit
 
 
 def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> int:
@@ -156,14 +163,14 @@ def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[
     rows = rows[np.lexsort((times[rows], codes[rows]))][:_MAX_ROWS]
     # Rows of one moment, such as the lines of an order, are on the same side of any split.
     is_new = (np.diff(codes[rows], prepend=-1) != 0) | (np.diff(times[rows], prepend=np.nan) != 0)
-    codes, times, values = (each[rows[is_new]] for each in (codes, times, values))
+    codes, times, values = (array[rows[is_new]] for array in (codes, times, values))
     correlations, distances = [], []
     for lag in _LAGS:
-        first = np.flatnonzero(codes[lag:] == codes[:-lag])
-        if len(first) < _MIN_PAIRS:
+        pair_starts = np.flatnonzero(codes[lag:] == codes[:-lag])
+        if len(pair_starts) < _MIN_PAIRS:
             break
-        correlations.append(correlation(values[first], values[first + lag]))
-        distances.append(float(np.median(times[first + lag] - times[first])))
+        correlations.append(correlation(values[pair_starts], values[pair_starts + lag]))
+        distances.append(float(np.median(times[pair_starts + lag] - times[pair_starts])))
         if correlations[0] < _MIN_CORRELATION or correlations[-1] <= 0:
             break
     if not correlations:

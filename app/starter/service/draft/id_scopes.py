@@ -52,32 +52,35 @@ class IdScopes:
     @property
     def is_unique(self) -> bool:
         """Whether ids are nearly unique within each scope, beyond what chance explains."""
-        expected = count_pairs(self._ids) * _collision_probability(self._scopes)
-        return expected >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected
+        expected_pairs = count_pairs(self._ids) * _collision_probability(self._scopes)
+        return expected_pairs >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected_pairs
 
     @cached_property
     def agrees_across_scopes(self) -> bool:
         """Whether rows with the same id in different scopes match in another column."""
         # Pairs in the order of the rows would be alike in any column by which those are sorted.
-        a, b = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        left_rows, right_rows = _adjacent_pairs(
+            self._first[np.argsort(self._scopes[self._first])], self._ids
+        )
         order = numbers(take(self._key, self._rows))
-        for column in self._other_columns() if len(a) else ():
+        for column in self._other_columns() if len(left_rows) else ():
             codes = group_codes([column.values]) + 1
-            chance = _collision_probability(codes)
+            chance_rate = _collision_probability(codes)
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
             if column.dtype != "str" and abs(correlation(order, values)) > _MIN_AGREEMENT:
-                is_exact = (codes[a] == codes[b]).mean() > _NEARLY_ALL
+                is_exact = (codes[left_rows] == codes[right_rows]).mean() > _NEARLY_ALL
                 if column.dtype != "time" or not is_exact:
                     continue  # it grows with the id in every scope, as a date or a counter does
-            is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
+            is_informative = len(left_rows) * (1 - chance_rate) >= _MIN_EVIDENCE / 2
             if (
                 is_informative
-                and correct_for_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
+                and correct_for_chance((codes[left_rows] == codes[right_rows]).mean(), chance_rate)
+                > _MIN_AGREEMENT
             ):
                 return True
-            limit = max(_MIN_AGREEMENT, 3 / np.sqrt(len(a)))
-            if is_number(column) and correlation(values[a], values[b]) > limit:
+            threshold = max(_MIN_AGREEMENT, 3 / np.sqrt(len(left_rows)))
+            if is_number(column) and correlation(values[left_rows], values[right_rows]) > threshold:
                 return True
         return False
 
@@ -87,34 +90,46 @@ class IdScopes:
         If ``over_time`` is true, rows with the same id and timestamp, such as order lines, count
         once.
         """
-        a, b = self._same_id_pairs(over_time=over_time)
+        left_rows, right_rows = self._same_id_pairs(over_time=over_time)
         names = []
-        for column in self._other_columns() if len(a) else ():
+        for column in self._other_columns() if len(left_rows) else ():
             codes = group_codes([column.values]) + 1
-            chance = count_pairs(combine_codes(codes, self._scopes)) / count_pairs(self._scopes)
-            is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE
+            chance_rate = count_pairs(combine_codes(codes, self._scopes)) / count_pairs(
+                self._scopes
+            )
+            is_informative = len(left_rows) * (1 - chance_rate) >= _MIN_EVIDENCE
             if (
                 is_informative
-                and correct_for_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
+                and correct_for_chance((codes[left_rows] == codes[right_rows]).mean(), chance_rate)
+                > _NEARLY_ALL
             ):
                 names.append(column.name)
         return names
 
     def levels(self) -> list[str]:
         """Returns numeric columns that are stable for an id within a scope, but not across."""
-        a, b = self._same_id_pairs(over_time=True)
-        c, d = _adjacent_pairs(self._first[np.argsort(self._scopes[self._first])], self._ids)
-        before, after = self._scope_changes()
+        within_left, within_right = self._same_id_pairs(over_time=True)
+        across_left, across_right = _adjacent_pairs(
+            self._first[np.argsort(self._scopes[self._first])], self._ids
+        )
+        rows_before, rows_after = self._scope_changes()
         names = []
         for column in (
-            filter(is_number, self._other_columns()) if min(len(a), len(c)) >= _MIN_PAIRS else ()
+            filter(is_number, self._other_columns())
+            if min(len(within_left), len(across_left)) >= _MIN_PAIRS
+            else ()
         ):
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
-            if correlation(values[before], values[after]) > _MIN_AGREEMENT:
+            if correlation(values[rows_before], values[rows_after]) > _MIN_AGREEMENT:
                 continue  # it follows the time in all scopes, as a row number does
-            is_unrelated = abs(correlation(values[c], values[d])) < 3 / np.sqrt(len(c))
-            if is_unrelated and correlation(values[a], values[b]) > _MIN_AGREEMENT:
+            is_unrelated = abs(
+                correlation(values[across_left], values[across_right])
+            ) < 3 / np.sqrt(len(across_left))
+            if (
+                is_unrelated
+                and correlation(values[within_left], values[within_right]) > _MIN_AGREEMENT
+            ):
                 names.append(column.name)
         return names
 
@@ -124,11 +139,12 @@ class IdScopes:
         values = take(self._key, self._rows[self._first]).values
         ranks = np.unique(values.to_numpy(zero_copy_only=False), return_inverse=True)[1]
         scopes = combine_codes(self._scopes[self._first])
-        ends = np.zeros(count_groups(scopes))
-        np.maximum.at(ends, scopes, ranks + 1)
-        is_dense = (np.bincount(scopes) >= _DENSE * ends).all()
+        max_ranks = np.zeros(count_groups(scopes))
+        np.maximum.at(max_ranks, scopes, ranks + 1)
+        is_dense = (np.bincount(scopes) >= _DENSE * max_ranks).all()
         return bool(
-            is_dense and _MIN_EVIDENCE <= ends.min() <= _DENSE * ends.max() - _MIN_EVIDENCE / 2
+            is_dense
+            and _MIN_EVIDENCE <= max_ranks.min() <= _DENSE * max_ranks.max() - _MIN_EVIDENCE / 2
         )
 
     @property
@@ -138,10 +154,11 @@ class IdScopes:
             return False
         rows, scopes = self._rows[self._first], self._scopes[self._first]
         ids = take(self._key, rows).values.to_numpy(zero_copy_only=False)
-        a, b = _adjacent_pairs(np.argsort(ids), scopes)
+        left_rows, right_rows = _adjacent_pairs(np.argsort(ids), scopes)
         times = numbers(take(self._table.columns[time], rows))
         return bool(
-            (times[b] > times[a]).sum() >= _MIN_EVIDENCE * (1 + (times[b] < times[a]).sum())
+            (times[right_rows] > times[left_rows]).sum()
+            >= _MIN_EVIDENCE * (1 + (times[right_rows] < times[left_rows]).sum())
         )
 
     def _same_id_pairs(self, *, over_time: bool) -> tuple[Ints, Ints]:
@@ -157,9 +174,9 @@ class IdScopes:
         rows = np.arange(len(self._rows))
         if time := event_time(self._table):
             rows = np.argsort(numbers(take(self._table.columns[time], self._rows)))
-        a, b = _adjacent_pairs(rows, self._ids)
-        is_change = self._scopes[a] != self._scopes[b]
-        return a[is_change], b[is_change]
+        left_rows, right_rows = _adjacent_pairs(rows, self._ids)
+        is_change = self._scopes[left_rows] != self._scopes[right_rows]
+        return left_rows[is_change], right_rows[is_change]
 
     def _other_columns(self) -> Iterator[Column]:
         for name, column in list(self._table.columns.items())[:_MAX_COLUMNS]:

@@ -60,8 +60,8 @@ def is_row_id(column: Column) -> bool:
     # R keeps the row names of a subset, so they need not be consecutive.
     if column.dtype == "str" or may_be_id_name(column.name) or stem(column.name) == "rowname":
         return True
-    ends = pc.min_max(column.values).as_py()
-    return bool(ends["max"] - ends["min"] == column.distinct - 1)
+    bounds = pc.min_max(column.values).as_py()
+    return bool(bounds["max"] - bounds["min"] == column.distinct - 1)
 
 
 def is_category(column: Column) -> bool:

@@ -44,12 +44,12 @@ def usable_columns(
     ``has_same_row`` is true if the model uses the predicted row's own columns as inputs.
     """
     outcome = screening.evidence.outcome
-    repeated = [name for name in names if name in ids and not is_unique(table, ids[name])]
+    repeated_ids = [name for name in names if name in ids and not is_unique(table, ids[name])]
     groups = {
-        name: GroupOutcomes(outcome, [table.columns[each] for each in ids[name]])
-        for name in (repeated[:_MAX_GROUPINGS] if has_same_row else ())
+        name: GroupOutcomes(outcome, [table.columns[key_part] for key_part in ids[name]])
+        for name in (repeated_ids[:_MAX_GROUPINGS] if has_same_row else ())
     }
-    usable = []
+    usable_names = []
     for name in names:
         column = table.columns[name]
         if not screening.keeps(table.name, name):
@@ -67,8 +67,8 @@ def usable_columns(
             if has_same_row and name not in ids and not reason:
                 values = take(column, screening.evidence.rows)
                 screening.warn(table.name, name, screening.evidence.warning(values))
-        usable.append(name)
-    return usable
+        usable_names.append(name)
+    return usable_names
 
 
 def without_totals(
@@ -80,11 +80,11 @@ def without_totals(
     screening: Screening,
 ) -> list[str]:
     """Removes lifetime totals from ``names``. Exports often include such totals in each row."""
-    repeated = [
+    repeated_keys = [
         ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
     ]
-    linked = [join.columns for joins in routes.joins.values() for join in joins]
-    keys = dict.fromkeys([*repeated[:_MAX_GROUPINGS], *linked])
+    join_keys = [join.columns for joins in routes.joins.values() for join in joins]
+    keys = dict.fromkeys([*repeated_keys[:_MAX_GROUPINGS], *join_keys])
 
     def is_total(name: str) -> bool:
         reason = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
@@ -149,54 +149,63 @@ def drop_joint_leaks(
     time: str,
     names: Sequence[str],
     ids: Collection[str],
-    related: LinkedViews,
+    linked_views: LinkedViews,
     screening: Screening,
 ) -> tuple[list[str], list[Facts]]:
     """Removes the columns and facts that jointly determine the outcome."""
     evidence = screening.evidence
     origins = {name: (-1, name) for name in names if name not in ids}
     columns = {name: take(table.columns[name], evidence.rows) for name in origins}
-    owners = dict.fromkeys(origins, table.name)
-    trusted: set[str] = set()
-    for (index, name), column in related.looked_up.items():
-        facts = related.facts[index]
+    table_names = dict.fromkeys(origins, table.name)
+    trusted_columns: set[str] = set()
+    for (index, name), column in linked_views.looked_up.items():
+        facts = linked_views.facts[index]
         label = f"{index}:{name}"
-        origins[label], columns[label], owners[label] = (index, name), column, facts.table.name
+        origins[label], columns[label], table_names[label] = (index, name), column, facts.table.name
         if not is_unique(table, facts.columns):  # such as a list price, which many rows share
-            trusted.add(label)
+            trusted_columns.add(label)
     event_times = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
     for label, column in columns.items():
         if column.dtype == "time":  # the model reads its age
             ages = pa.array(event_times - numbers(column), from_pandas=True)
             columns[label] = Column(column.name, "float", ages)
-    dropped: set[tuple[int, str]] = set()
+    dropped_columns: set[tuple[int, str]] = set()
     while members := evidence.determining(columns):
-        display_names = [screening.label(owners[each], origins[each][1]) for each in members]
+        display_names = [
+            screening.label(table_names[member], origins[member][1]) for member in members
+        ]
         joined_names = " and ".join(dict.fromkeys(display_names))
         verb = "together determine" if len(set(display_names)) > 1 else "determines"
         reason = f"{joined_names} {verb} {evidence.outcome.column.name}"
-        suspects = evidence.choose_suspects({each: columns[each] for each in members}, trusted)
-        if len(columns) == 1 and not dropped:
+        suspects = evidence.choose_suspects(
+            {member: columns[member] for member in members}, trusted_columns
+        )
+        if len(columns) == 1 and not dropped_columns:
             suspects = []  # without its only input there would be no model, so it gets a note
-        leaks = [m for m in suspects if screening.suspect(owners[m], origins[m][1], reason)]
+        leaks = [m for m in suspects if screening.suspect(table_names[m], origins[m][1], reason)]
         if not leaks:
             screening.note(f"Check: {reason}, so the score will be close to perfect.")
         # The other totals of a leaking column go with it.
         leaks = [
-            n for n in columns if screening.label(owners[n], origins[n][1]) in screening.suspects
+            n
+            for n in columns
+            if screening.label(table_names[n], origins[n][1]) in screening.suspects
         ]
-        dropped |= {origins[each] for each in leaks}
-        for each in leaks or members:
-            del columns[each]
+        dropped_columns |= {origins[member] for member in leaks}
+        for member in leaks or members:
+            del columns[member]
     members = evidence.find_near_perfect_predictors(columns)
-    labels = list(dict.fromkeys(screening.label(owners[m], origins[m][1]) for m in members))
+    labels = list(dict.fromkeys(screening.label(table_names[m], origins[m][1]) for m in members))
     if len(labels) > 1:
         screening.note(
             f"Check: {' and '.join(labels)} together predict {evidence.outcome.column.name} almost "
             "perfectly. If a column is derived from the label, remove it from definitions.py."
         )
-    facts_left = [
-        replace(facts, features=[name for name in facts.features if (index, name) not in dropped])
-        for index, facts in enumerate(related.facts)
+    remaining_facts = [
+        replace(
+            facts,
+            features=[name for name in facts.features if (index, name) not in dropped_columns],
+        )
+        for index, facts in enumerate(linked_views.facts)
     ]
-    return [name for name in names if (-1, name) not in dropped], facts_left
+    return [name for name in names if (-1, name) not in dropped_columns], remaining_facts

@@ -59,8 +59,8 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
     """Splits a name into its words and its key marker, such as ``id``."""
     words = name.split("_")
     if len(words) > 1 and words[-1].isdecimal():  # player_id_2
-        rest, mark = _split("_".join(words[:-1]))
-        return (*rest, words[-1]), mark
+        leading_words, marker = _split("_".join(words[:-1]))
+        return (*leading_words, words[-1]), marker
     if len(words) > 1 and len(words[0]) == 1 and all(_split("_".join(words[1:]))):  # o_custkey
         return _split("_".join(words[1:]))
     if words[-1] in (*_ID_SUFFIXES, *_NUMBER_SUFFIXES):
@@ -70,9 +70,9 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
     if words[0] in ("id", "fk", "pk"):
         return tuple(words[1:]), words[0]
     # Column names are lower case, so CustomerID arrives as customerid.
-    joined = re.fullmatch(r"(.+?)(uuid|guid|id|key|code|number|num)", words[-1])
-    if joined and not _NOT_AN_ID.search(words[-1]):
-        return (*words[:-1], joined[1]), joined[2]
+    suffix_match = re.fullmatch(r"(.+?)(uuid|guid|id|key|code|number|num)", words[-1])
+    if suffix_match and not _NOT_AN_ID.search(words[-1]):
+        return (*words[:-1], suffix_match[1]), suffix_match[2]
     return tuple(words), ""
 
 
@@ -101,8 +101,8 @@ def is_own_key(name: str, table: str) -> bool:
 def has_role(name: str, target: str) -> bool:
     """Checks whether a name is ``target`` with a role prefix, like ``home_team_id``."""
     words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]
-    is_joined = bool(_split(name)[1]) and len(target) > 3 and stem(name).endswith(target)
-    return target in words or is_joined
+    is_concatenated = bool(_split(name)[1]) and len(target) > 3 and stem(name).endswith(target)
+    return target in words or is_concatenated
 
 
 def is_id_name(name: str) -> bool:

@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.tables import Table
 def with_key_options(
     guidance: Guidance,
     tables: Sequence[Table],
-    predicted: ColumnName,
+    label_column: ColumnName,
     *,
     within: Sequence[str],
     ids: Sequence[str],
@@ -28,7 +28,7 @@ def with_key_options(
 ) -> Guidance:
     """Adds the key options to ``guidance``. Raises BadInput for invalid options."""
     id_columns = frozenset(
-        find_option_column(tables, predicted, name, "--id") for name in split_names(ids)
+        find_option_column(tables, label_column, name, "--id") for name in split_names(ids)
     )
     if conflicts := id_columns & guidance.keep:
         raise BadInput(
@@ -38,19 +38,19 @@ def with_key_options(
     return replace(
         guidance,
         ids=id_columns,
-        within=dict(_parse_within(text, tables, predicted) for text in within),
+        within=dict(_parse_within(text, tables, label_column) for text in within),
         drops_duplicates=dict(_parse_duplicates(text, tables) for text in duplicates),
     )
 
 
 def _parse_within(
-    text: str, tables: Sequence[Table], predicted: ColumnName
+    text: str, tables: Sequence[Table], label_column: ColumnName
 ) -> tuple[ColumnName, str]:
     left, _, right = (part.strip() for part in text.partition("="))
     hint = "Use --within ID=COLUMN, --within ID=file or --within ID=none."
     if not (left and right):
         raise BadInput(f"--within {text} must specify an id and its scope", hint)
-    key = find_option_column(tables, predicted, left, "--within")
+    key = find_option_column(tables, label_column, left, "--within")
     table = next(table for table in tables if table.name == key[0])
     if right.casefold() == "none":
         return key, ""
@@ -60,7 +60,7 @@ def _parse_within(
         return key, FILE
     if find_column([table], right, "--within")[1].name == key[1]:
         raise BadInput(f"--within {text} must use two different columns", hint)
-    return key, find_option_column([table], predicted, right, "--within")[1]
+    return key, find_option_column([table], label_column, right, "--within")[1]
 
 
 def _parse_duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:

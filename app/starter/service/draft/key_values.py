@@ -32,15 +32,15 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
     for name, column in table.columns.items():
         if not (match := _VALUE_NAME_PATTERN.fullmatch(name)) or screening.keeps(table.name, name):
             continue
-        label, topic = screening.label(table.name, name), match[1] or ""
+        label, prefix = screening.label(table.name, name), match[1] or ""
         # An order_value is one quantity, whatever else its table has.
-        if topic not in (
+        if prefix not in (
             "",
             "num",
             "numeric",
             "int",
             "float",
-        ) and not _ATTRIBUTE_NAME_PATTERN.fullmatch(topic):
+        ) and not _ATTRIBUTE_NAME_PATTERN.fullmatch(prefix):
             continue
         if attribute := next(filter(_ATTRIBUTE_NAME_PATTERN.fullmatch, attributes), ""):
             reason = (
@@ -61,5 +61,5 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
 
 
 def _range_varies_by_attribute(table: Table, attribute: str, column: Column) -> bool:
-    sizes, codes = np.arcsinh(numbers(column)), key_codes(table, [attribute])
-    return is_number(column) and group_agreement(codes, sizes) > _DIFFERENT_RANGES
+    magnitudes, codes = np.arcsinh(numbers(column)), key_codes(table, [attribute])
+    return is_number(column) and group_agreement(codes, magnitudes) > _DIFFERENT_RANGES

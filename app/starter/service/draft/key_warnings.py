@@ -31,11 +31,11 @@ _MIN_REPEATS, _MIN_AGREEMENT = 100, 0.3
 
 def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
     """Warns about tables that reuse a linked id for unrelated rows."""
-    linked = links.columns() - set(links.tenants)
-    by_name = {table.name: table for table in tables}
-    for owner, name in sorted(key for key in linked if is_own_key(key[1], key[0])):
-        table, columns = by_name[owner], links.same_keys((owner, name))
-        if any(by_name[t].columns[n].is_unique for t, n in columns):
+    linked_columns = links.columns() - set(links.tenants)
+    tables_by_name = {table.name: table for table in tables}
+    for table_name, name in sorted(key for key in linked_columns if is_own_key(key[1], key[0])):
+        table, columns = tables_by_name[table_name], links.same_keys((table_name, name))
+        if any(tables_by_name[t].columns[n].is_unique for t, n in columns):
             continue
         is_entity = any(is_entity_name(n) for _, n in columns)
         if (is_entity and event_time(table)) or find_validity(table, [name]):
@@ -43,15 +43,16 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
         if scopes.is_shared and not scopes.agrees_across_scopes:
             yield (
-                f"Check: unrelated rows of {owner} have the same {name}, so joins on that column "
-                "match the wrong rows. If the numbering restarts, for example each year, add a "
+                f"Check: unrelated rows of {table_name} have the same {name}, so joins on that "
+                "column match the wrong rows. "
+                "If the numbering restarts, for example each year, add a "
                 "scope column such as the year to all linked tables, and add --within "
-                f"{owner}.{name}=COLUMN."
+                f"{table_name}.{name}=COLUMN."
             )
 
 
 def linked_entity_notes(
-    main: Table, outcome: Outcome, all_facts: Sequence[Facts], by: Sequence[str]
+    main_table: Table, outcome: Outcome, all_facts: Sequence[Facts], split_key: Sequence[str]
 ) -> Iterator[str]:
     """Warns about linked entities with correlated labels in both the training and test sets."""
     for facts in all_facts:
@@ -59,22 +60,24 @@ def linked_entity_notes(
         ids = [
             column
             for name, column in table.columns.items()
-            if name not in (*facts.keys, *main.columns)
+            if name not in (*facts.keys, *main_table.columns)
             if is_named_id(column) and not (column.is_unique or is_category(column))
         ]
         if not ids:
             continue
-        matches = matching_rows(columns_of(main, facts.columns), columns_of(table, facts.keys))
+        matches = matching_rows(
+            columns_of(main_table, facts.columns), columns_of(table, facts.keys)
+        )
         parents, rows = np.unique(matches, return_index=True)
         for column in ids:
             codes = group_codes([take(column, parents).values])
             if (codes >= 0).sum() - count_groups(codes) < _MIN_REPEATS:
                 continue
             agreement = group_agreement(codes, outcome.numbers()[rows])
-            if has_one_outcome(agreement, outcome) or (by and agreement > _MIN_AGREEMENT):
+            if has_one_outcome(agreement, outcome) or (split_key and agreement > _MIN_AGREEMENT):
                 yield (
                     f"Check: rows with the same {table.name}.{column.name} tend to have the same "
                     f"{outcome.column.name}, and appear in both the training and test sets. To "
-                    f"test on unseen values, copy that column into {main.name} and add --key "
+                    f"test on unseen values, copy that column into {main_table.name} and add --key "
                     f"{column.name}."
                 )

@@ -23,40 +23,45 @@ _OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
 """Values that are boolean only if their opposite also occurs. F alone may be a grade."""
 
 
-def as_labels(raw: RawColumn, *, is_outcome: bool) -> InferredType:
+def as_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
     """Maps label variants to the most common spelling, and placeholders and typos to null."""
     finding = InferredType("str")
-    distinct, rows = raw.texts().drop_null().value_counts().flatten()
-    if len(distinct) > _MAX_KEYS:
+    distinct_values, rows = raw_column.texts().drop_null().value_counts().flatten()
+    if len(distinct_values) > _MAX_KEYS:
         return finding
-    counts = dict(zip(distinct.to_pylist(), rows.to_pylist(), strict=True))
+    counts = dict(zip(distinct_values.to_pylist(), rows.to_pylist(), strict=True))
     # In ids, case can matter.
-    are_labels = len(counts) <= _MAX_LABELS and (is_outcome or not is_named_like_an_id(raw.name))
+    are_labels = len(counts) <= _MAX_LABELS and (
+        is_outcome or not is_named_like_an_id(raw_column.name)
+    )
     if are_labels:
         is_flag = _is_flag(counts)
         max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE_FRACTION)
-        words = {"", *PLACEHOLDERS, *(["na"] if is_flag else [])}
-        empty = [
-            text for text in counts if text.strip().casefold() in words and counts[text] <= max_rows
+        null_markers = {"", *PLACEHOLDERS, *(["na"] if is_flag else [])}
+        null_values = [
+            text
+            for text in counts
+            if text.strip().casefold() in null_markers and counts[text] <= max_rows
         ]
-        counts = {text: count for text, count in counts.items() if text not in empty}
+        counts = {text: count for text, count in counts.items() if text not in null_values}
         spellings = _flag_spellings(counts) if is_flag else _canonical_spellings(counts, _normalize)
         if not is_flag and (codes := _find_case_sensitive_labels(counts)):
             spellings = _canonical_spellings(counts, _trim)
             finding.notes.append(
-                f"{raw.name} contains the similar values {format_examples(codes)}. All are "
+                f"{raw_column.name} contains the similar values {format_examples(codes)}. All are "
                 "frequent, so they are treated as distinct. If they are the same value, correct "
                 "the file."
             )
         typos = _find_typos(counts, spellings, is_flag=is_flag)
-        finding.read_as_empty(raw, empty, "no value")
-        finding.read_as_empty(raw, typos, "probably a typo")
+        finding.read_as_empty(raw_column, null_values, "no value")
+        finding.read_as_empty(raw_column, typos, "probably a typo")
     else:
         spellings = _canonical_spellings(counts, _trim)
     if spellings:
         text, canonical = next(iter(spellings.items()))
         start = (
-            f"{raw.location_of(text)}: {raw.name} contains {text!r}, a variant of {canonical!r}."
+            f"{raw_column.location_of(text)}: {raw_column.name} contains {text!r}, "
+            f"a variant of {canonical!r}."
         )
         if len(spellings) > _MAX_SPELLINGS:
             end = (
@@ -65,10 +70,10 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> InferredType:
             )
         else:
             finding.read_as |= spellings
-            others = (
+            suffix = (
                 f", as are {format_examples(list(spellings)[1:])}" if len(spellings) > 1 else ""
             )
-            end = f"It is normalized to the usual spelling{others}: see read_as= in definitions.py."
+            end = f"It is normalized to the usual spelling{suffix}: see read_as= in definitions.py."
         finding.notes.append(f"{start} {end}")
     return finding
 
@@ -96,10 +101,12 @@ def _normalize(text: str) -> str:
 
 def _canonical_spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
     """Maps each variant to the most frequent spelling, preferring trimmed strings."""
-    canonical: dict[object, str] = {}
+    canonical_by_key: dict[object, str] = {}
     for text in sorted(counts, key=lambda text: (text != _trim(text), -counts[text], text)):
-        canonical.setdefault(key(text), text)
-    return {text: canonical[key(text)] for text in counts if canonical[key(text)] != text}
+        canonical_by_key.setdefault(key(text), text)
+    return {
+        text: canonical_by_key[key(text)] for text in counts if canonical_by_key[key(text)] != text
+    }
 
 
 def _is_flag(counts: Mapping[str, int]) -> bool:
@@ -110,12 +117,16 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
             rows[_normalize(text)] = rows.get(_normalize(text), 0) + count
     total = sum(rows.values())
     flag_words = [word for word in rows if word in _BOOLEAN_WORDS]
-    is_clear = all(
+    is_unambiguous = all(
         _OPPOSITES.get(w, w) in rows or rows[w] <= RARE_FRACTION * total for w in flag_words
     )
-    others = total - sum(rows[word] for word in flag_words)
-    is_rest_rare = others <= min(_MAX_TYPOS, RARE_FRACTION * total)
-    return len({_BOOLEAN_WORDS[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
+    other_count = total - sum(rows[word] for word in flag_words)
+    are_others_rare = other_count <= min(_MAX_TYPOS, RARE_FRACTION * total)
+    return (
+        len({_BOOLEAN_WORDS[word] for word in flag_words}) == 2
+        and is_unambiguous
+        and are_others_rare
+    )
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
@@ -148,7 +159,7 @@ def _find_typos(
     return [
         text
         for text in singletons
-        if any(_is_typo(_normalize(text), each) for each in frequent_labels)
+        if any(_is_typo(_normalize(text), label) for label in frequent_labels)
     ]
 
 
@@ -159,5 +170,5 @@ def _is_typo(text: str, label: str) -> bool:
     """
     if len(label) < 5 or text[:-1] == label[:-1] or not text.replace(" ", "").isalpha():
         return False
-    is_near = difflib.SequenceMatcher(None, text, label).ratio() >= 0.8
-    return is_near and abs(len(text) - len(label)) <= 1
+    is_similar = difflib.SequenceMatcher(None, text, label).ratio() >= 0.8
+    return is_similar and abs(len(text) - len(label)) <= 1

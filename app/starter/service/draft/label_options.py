@@ -27,15 +27,15 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
                 "Remove --blank-is-no. Rows with a blank label are then excluded from training.",
             )
         return table
-    mark = column.values.drop_null()[0].as_py()
-    problem = f"{label} is {mark!r} in {column.known:,} rows and blank in the other {blanks:,}"
-    if str(mark).strip().casefold() in _NEGATIVE_LABELS:
+    value = column.values.drop_null()[0].as_py()
+    problem = f"{label} is {value!r} in {column.known:,} rows and blank in the other {blanks:,}"
+    if str(value).strip().casefold() in _NEGATIVE_LABELS:
         raise BadInput(problem, "Fill in the positive label in the rows where it applies.")
     if not (is_requested or guidance.confirms(f"{problem}. Does blank mean no?")):
         raise BadInput(problem, "If blank means no, add --blank-is-no.")
     return replace(
         table,
         columns={**table.columns, label: Column(label, "bool", column.values.is_valid())},
-        steps=(*table.steps, MarkFilled(label, str(mark))),
-        changes=(*table.changes, f"converts {label} to true for {mark!r} and false for blanks"),
+        steps=(*table.steps, MarkFilled(label, str(value))),
+        changes=(*table.changes, f"converts {label} to true for {value!r} and false for blanks"),
     )

@@ -74,24 +74,24 @@ class Evidence:
         name, values = column.name, numbers(column)
         if reason := describe_leak(name, values, self.outcomes, is_id=is_id, limit=limit):
             return reason
-        is_known = ~np.isnan(values)
-        if self.implies_outcome(is_known):
+        has_value = ~np.isnan(values)
+        if self.implies_outcome(has_value):
             return (
                 f"{name} is nearly always empty except for one value of {self.outcome.column.name}"
             )
         is_amount = is_number(column) and column.distinct > 2 and (values == 0).any()
-        if is_amount and self.implies_outcome(is_known & (values != 0)):
+        if is_amount and self.implies_outcome(has_value & (values != 0)):
             label = self.outcome.column.name
             return f"{name} is nearly always zero or empty except for one value of {label}"
         return ""
 
-    def implies_outcome(self, is_marked: Mask) -> bool:
+    def implies_outcome(self, mask: Mask) -> bool:
         """Checks whether nearly all rows selected by a mask belong to the same class."""
-        if self.outcome.answer != "probability" or is_marked.sum() < 2 * _MIN_ROWS:
+        if self.outcome.answer != "probability" or mask.sum() < 2 * _MIN_ROWS:
             return False
         for is_member in (self.outcomes[:, 0] > 0, self.outcomes[:, 0] == 0):
-            is_pure = is_member[is_marked].mean() > 0.995
-            if is_pure and is_member.mean() < 0.6 and is_marked[is_member].mean() > 0.2:
+            is_pure = is_member[mask].mean() > 0.995
+            if is_pure and is_member.mean() < 0.6 and mask[is_member].mean() > 0.2:
                 return True
         return False
 
@@ -147,16 +147,16 @@ class Evidence:
                 return names
         return TrialModel(values, self.outcomes).determining()
 
-    def presence_warning(self, table: str, is_listed: Mask) -> str:
+    def presence_warning(self, table: str, has_row: Mask) -> str:
         """Warns if a row's mere presence in a table without timestamps predicts the label."""
-        explained = self.explained(is_listed.astype(np.float64))
-        if explained < _MIN_EXPLAINED + 15 / len(is_listed):
+        explained_variance = self.explained(has_row.astype(np.float64))
+        if explained_variance < _MIN_EXPLAINED + 15 / len(has_row):
             return ""
         name = self.outcome.column.name
-        effect = f"having a row in {table} explains {explained:.0%} of {name}"
+        effect = f"having a row in {table} explains {explained_variance:.0%} of {name}"
         if self.outcome.answer == "probability":
             rate_with_row, rate_without_row = (
-                self.outcomes[rows].mean() for rows in (is_listed, ~is_listed)
+                self.outcomes[rows].mean() for rows in (has_row, ~has_row)
             )
             effect += (
                 f" (the positive rate is {rate_with_row:.0%} with a row and "
@@ -167,17 +167,21 @@ class Evidence:
             f"remove {table} from --data, or add a timestamp to each row."
         )
 
-    def choose_suspects(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
+    def choose_suspects(
+        self, columns: Mapping[str, Column], trusted_columns: Collection[str]
+    ) -> list[str]:
         """Chooses which columns to drop from a set that jointly determines the outcome.
 
         The data cannot show which are written after the outcome. A column is retained only if it is
-        not predictive on its own, or is ``trusted`` while others are not.
+        not predictive on its own, or is ``trusted_columns`` while others are not.
         """
         scores = {name: self.explained(numbers(column)) for name, column in columns.items()}
-        suspects = [name for name in columns if name not in trusted] or list(columns)
-        chance = 2 * min(32, len(self.rows) / 20) / len(self.rows)
-        strongest = max(suspects, key=lambda name: scores[name])
-        return [name for name in suspects if name == strongest or scores[name] > chance + 0.01]
+        suspects = [name for name in columns if name not in trusted_columns] or list(columns)
+        chance_level = 2 * min(32, len(self.rows) / 20) / len(self.rows)
+        top_suspect = max(suspects, key=lambda name: scores[name])
+        return [
+            name for name in suspects if name == top_suspect or scores[name] > chance_level + 0.01
+        ]
 
 
 def has_same_nulls(column: Column, outcome: Column) -> bool:
@@ -185,10 +189,10 @@ def has_same_nulls(column: Column, outcome: Column) -> bool:
     if not _MIN_ROWS <= outcome.values.null_count < len(outcome.values):
         return False
     outcome_nulls = np.asarray(outcome.values.is_null())
-    missing = np.asarray(column.values.is_null())
+    column_nulls = np.asarray(column.values.is_null())
     return bool(
-        missing[outcome_nulls].mean() > _MIN_AGREEMENT
-        and missing[~outcome_nulls].mean() < 1 - _MIN_AGREEMENT
+        column_nulls[outcome_nulls].mean() > _MIN_AGREEMENT
+        and column_nulls[~outcome_nulls].mean() < 1 - _MIN_AGREEMENT
     )
 
 
@@ -208,12 +212,16 @@ class GroupOutcomes:
         is_valid = (self._codes >= 0) & ~np.isnan(labels)
         self._sizes = np.bincount(self._codes[is_valid], minlength=count_groups(self._codes))
         self._means = group_means(self._codes, labels)
-        unexplained = 1 - group_agreement(self._codes, labels)
-        is_usable = is_usable and (self._sizes > 1).sum() >= _MIN_GROUPS and unexplained > 1e-6
+        unexplained_fraction = 1 - group_agreement(self._codes, labels)
+        is_usable = (
+            is_usable and (self._sizes > 1).sum() >= _MIN_GROUPS and unexplained_fraction > 1e-6
+        )
         order = np.argsort(self._codes, kind="stable")
         repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & is_valid[order][1:])[:1_000]
         self._pairs = order[repeats], order[repeats + 1]
-        self._noise = unexplained * float(np.nanvar(labels)) if is_usable and len(repeats) else 0.0
+        self._noise = (
+            unexplained_fraction * float(np.nanvar(labels)) if is_usable and len(repeats) else 0.0
+        )
 
     @property
     def has_enough_variation(self) -> bool:
@@ -237,8 +245,8 @@ class GroupOutcomes:
             self._noise, self._residual_variance(np.column_stack([sizes, 1 / sizes]), means, sizes)
         )
         return limit > 1e-9 * self._noise and any(
-            self._residual_variance(each, means, sizes) < 0.25 * limit
-            for each in self._as_means(column_means[is_valid], sizes)
+            self._residual_variance(candidate, means, sizes) < 0.25 * limit
+            for candidate in self._as_means(column_means[is_valid], sizes)
         )
 
     @staticmethod

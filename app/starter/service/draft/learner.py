@@ -31,12 +31,12 @@ def learner_arguments(choices: Choices) -> dict[str, str]:
 
 def _parameters(choices: Choices) -> dict[str, float]:
     parameters = _SMALL_DATA_PARAMETERS if choices.main.rows < _FEW_ROWS else _LARGE_DATA_PARAMETERS
-    inputs = (
+    feature_count = (
         len(choices.inputs)
         + sum(len(facts.features) for facts in choices.facts)
         + sum(1 + len(history.numbers) for history in choices.histories)
     )
-    min_fraction = round(_MIN_INPUTS / max(inputs, _MIN_INPUTS), 1)
+    min_fraction = round(_MIN_INPUTS / max(feature_count, _MIN_INPUTS), 1)
     return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], min_fraction)}
 
 

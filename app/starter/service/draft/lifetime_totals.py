@@ -56,17 +56,17 @@ class _Aggregate:
 class _Events:
     """A table's rows grouped by entity. Rows whose entity code is -1 are ignored."""
 
-    def __init__(self, codes: Ints, entities: int, times: Floats) -> None:
-        rows = np.flatnonzero((codes >= 0) & (codes < entities) & ~np.isnan(times))
+    def __init__(self, codes: Ints, entity_count: int, times: Floats) -> None:
+        rows = np.flatnonzero((codes >= 0) & (codes < entity_count) & ~np.isnan(times))
         self.rows = rows[np.lexsort((times[rows], codes[rows]))]
-        self.codes, self.times, self._entities = codes[self.rows], times[self.rows], entities
-        self.sizes = np.bincount(self.codes, minlength=entities).astype(np.float64)
+        self.codes, self.times, self._entities = codes[self.rows], times[self.rows], entity_count
+        self.sizes = np.bincount(self.codes, minlength=entity_count).astype(np.float64)
         self.positions = np.arange(len(rows)) - np.searchsorted(self.codes, self.codes)
 
     def aggregate(self, name: str, kind: str, values: Floats, is_later: Mask) -> _Aggregate:
         """Aggregates by entity. ``values`` and ``is_later`` follow the order of ``rows``."""
-        parts = (np.ones_like(is_later), ~is_later, is_later)
-        return _Aggregate(name, *(self._reduce(kind, values, part) for part in parts))
+        masks = (np.ones_like(is_later), ~is_later, is_later)
+        return _Aggregate(name, *(self._reduce(kind, values, mask) for mask in masks))
 
     def _reduce(self, kind: str, values: Floats, is_counted: Mask) -> Floats:
         is_counted = is_counted & ~np.isnan(values)
@@ -117,11 +117,13 @@ class _Aggregates:
             and _partial_correlation(self.counts, [values])[0] < -0.1
         ):
             return self.counts.name
-        as_mean = values / np.where(self.sizes, self.sizes, np.nan)
+        implied_means = values / np.where(self.sizes, self.sizes, np.nan)
         for aggregate in self.means:
-            for guess in (values, as_mean) if is_quantity else (values,):
-                is_related = not is_quantity or abs(correlation(guess, aggregate.overall)) > 0.15
-                if is_related and _includes_later_rows(guess, aggregate, self.sizes):
+            for candidate in (values, implied_means) if is_quantity else (values,):
+                is_correlated = (
+                    not is_quantity or abs(correlation(candidate, aggregate.overall)) > 0.15
+                )
+                if is_correlated and _includes_later_rows(candidate, aggregate, self.sizes):
                     return aggregate.name
         return ""
 
@@ -129,12 +131,12 @@ class _Aggregates:
 class LifetimeTotals:
     """Detects lifetime totals by comparing columns with aggregates over the same key."""
 
-    def __init__(self, main: Table, time: str, outcome: Outcome, routes: Routes) -> None:
-        self._main, self._time, self._outcome, self._routes = main, time, outcome, routes
+    def __init__(self, main_table: Table, time: str, outcome: Outcome, routes: Routes) -> None:
+        self._main, self._time, self._outcome, self._routes = main_table, time, outcome, routes
         self._aggregates: dict[tuple[str, ...], list[_Aggregates]] = {}
         self._end_rows: dict[tuple[str, ...], EndRowLeakDetector] = {}
         self._codes: dict[tuple[str, ...], Ints] = {}
-        self._moments = numbers(main.columns[time]) if time else np.zeros(main.rows)
+        self._moments = numbers(main_table.columns[time]) if time else np.zeros(main_table.rows)
         self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
 
     def reason(self, key: tuple[str, ...], column: Column) -> str:
@@ -146,15 +148,15 @@ class LifetimeTotals:
             self._codes[key] = key_codes(self._main, key)
         codes, values = self._codes[key], numbers(column)
         has_value = (codes >= 0) & ~np.isnan(values)
-        by_entity = np.full(count_groups(codes), np.nan)
-        by_entity[codes[has_value]] = values[has_value]
+        entity_values = np.full(count_groups(codes), np.nan)
+        entity_values[codes[has_value]] = values[has_value]
         # A column that is nearly always zero would look constant if all rows counted.
-        changes = (by_entity[codes[has_value]] != values[has_value]).sum()
-        if changes > min(
+        change_count = (entity_values[codes[has_value]] != values[has_value]).sum()
+        if change_count > min(
             _RARE_FRACTION * has_value.sum(), 0.2 * _count_informative(values[has_value])
         ):
             return ""  # it changes from row to row
-        if _count_informative(by_entity) < _MIN_INFORMATIVE:
+        if _count_informative(entity_values) < _MIN_INFORMATIVE:
             return ""
         if is_number(column) or is_category:
             if key not in self._aggregates:
@@ -162,7 +164,7 @@ class LifetimeTotals:
             copies = self._find_copies(column)
             for aggregates in self._aggregates[key]:
                 if name := aggregates.without(copies).match(
-                    by_entity[:_MAX_ENTITIES], is_quantity=not is_category
+                    entity_values[:_MAX_ENTITIES], is_quantity=not is_category
                 ):
                     rows = "future rows" if self._time else "the predicted row"
                     entity_clause = f"the same {' and '.join(key)}"
@@ -183,33 +185,33 @@ class LifetimeTotals:
 
         A value that rarely changes resembles its own mean, but is not computed from it.
         """
-        main, values = self._main, numbers(column)
-        if main.columns.get(column.name) is not column:
+        main_table, values = self._main, numbers(column)
+        if main_table.columns.get(column.name) is not column:
             return set()
         return {
-            _aggregate_name(main, name)
-            for name, other in main.columns.items()
+            _aggregate_name(main_table, name)
+            for name, other in main_table.columns.items()
             if other.distinct == column.distinct and name != self._outcome.column.name
             if other is column or abs(correlation(values, numbers(other))) > 1 - 1e-9
         }
 
     def _main_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
-        main, codes = self._main, self._codes[key]
-        if is_unique(main, key):
+        main_table, codes = self._main, self._codes[key]
+        if is_unique(main_table, key):
             return
         events = _Events(codes, min(count_groups(codes), _MAX_ENTITIES), self._moments)
         is_later = events.positions >= events.sizes[events.codes] // 2
         is_later &= events.times >= self._moments[self._is_labeled].min()
         label = self._outcome.column.name
-        if self._has_later_rows(main, Join(key, key), self._time):
-            names = dict.fromkeys([label, *self._routes.values(main.name)])
-            is_after = events.times > np.median(self._moments[self._is_labeled])
-            yield _compute_aggregates(main, [*names], events, is_later, is_after)
+        if self._has_later_rows(main_table, Join(key, key), self._time):
+            names = dict.fromkeys([label, *self._routes.values(main_table.name)])
+            is_after_cutoff = events.times > np.median(self._moments[self._is_labeled])
+            yield _compute_aggregates(main_table, [*names], events, is_later, is_after_cutoff)
         else:  # the other columns of all these rows are known at the same time
-            yield _compute_aggregates(main, [label], events, is_later, None)
+            yield _compute_aggregates(main_table, [label], events, is_later, None)
 
     def _linked_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
-        entities = min(count_groups(self._codes[key]), _MAX_ENTITIES)
+        entity_count = min(count_groups(self._codes[key]), _MAX_ENTITIES)
         for name, joins in self._routes.joins.items():
             table = self._routes.tables[name]
             time = time_of_events(table)
@@ -220,7 +222,7 @@ class LifetimeTotals:
                     continue  # a description of each entity
                 main_keys = columns_of(self._main, key)
                 _, codes = shared_codes(main_keys, columns_of(table, join.other_columns))
-                events = _Events(codes, entities, numbers(table.columns[time]))
+                events = _Events(codes, entity_count, numbers(table.columns[time]))
                 cutoffs = np.full(len(events.rows), np.median(self._moments[self._is_labeled]))
                 if is_unique(self._main, key):
                     cutoffs = self._moments[self._codes[key] >= 0][events.codes]
@@ -239,21 +241,25 @@ class LifetimeTotals:
             columns_of(self._main, join.columns),
             columns_of(table, join.other_columns),
         )
-        later = PriorEvents(main_keys, self._moments, linked_keys, table.columns[time]).count(
-            1, np.inf
-        )
-        return bool((later[self._is_labeled] > 0).mean() > _RARE_FRACTION)
+        later_counts = PriorEvents(
+            main_keys, self._moments, linked_keys, table.columns[time]
+        ).count(1, np.inf)
+        return bool((later_counts[self._is_labeled] > 0).mean() > _RARE_FRACTION)
 
 
 def _compute_aggregates(
-    table: Table, names: Sequence[str], events: _Events, is_later: Mask, is_after: Mask | None
+    table: Table,
+    names: Sequence[str],
+    events: _Events,
+    is_later: Mask,
+    is_after_cutoff: Mask | None,
 ) -> _Aggregates:
     """Computes a table's candidate aggregates.
 
-    ``is_after`` splits the rows for counting, so it must not depend on the row count.
+    ``is_after_cutoff`` splits the rows for counting, so it must not depend on the row count.
     """
     rows = f"all rows of {table.name}"
-    means, others = [], []
+    means, other_aggregates = [], []
     for column in columns_of(table, names[:_MAX_COLUMNS]):
         name = _aggregate_name(table, column.name)
         parts = [
@@ -262,24 +268,26 @@ def _compute_aggregates(
         ]
         for values in parts if column.dtype == "str" else [numbers(column)]:
             means.append(events.aggregate(name, "mean", values[events.rows], is_later))
-            if is_after is not None:
-                others.append(events.aggregate(name, "sum", values[events.rows], is_after))
-                others += [
+            if is_after_cutoff is not None:
+                other_aggregates.append(
+                    events.aggregate(name, "sum", values[events.rows], is_after_cutoff)
+                )
+                other_aggregates += [
                     events.aggregate(name, kind, values[events.rows], is_later)
                     for kind in ("maximum", "minimum", "last")
                 ]
-    if is_after is None:
-        return _Aggregates(events.sizes, None, None, means, others)
-    others.append(
+    if is_after_cutoff is None:
+        return _Aggregates(events.sizes, None, None, means, other_aggregates)
+    other_aggregates.append(
         events.aggregate(f"the latest timestamp across {rows}", "last", events.times, is_later)
     )
     name, ones = f"the count of {rows}", np.ones(len(events.rows))
-    is_drawn = np.random.default_rng(0).random(len(ones)) < 0.5
+    is_sampled = np.random.default_rng(0).random(len(ones)) < 0.5
     # An entity is often only listed because it has a first row, so that one is not chance.
     is_after_first = (events.positions > 0).astype(np.float64)
-    counts = events.aggregate(name, "sum", ones, is_after)
-    random_counts = events.aggregate(name, "sum", is_after_first, is_drawn)
-    return _Aggregates(events.sizes, counts, random_counts, means, others)
+    counts = events.aggregate(name, "sum", ones, is_after_cutoff)
+    random_counts = events.aggregate(name, "sum", is_after_first, is_sampled)
+    return _Aggregates(events.sizes, counts, random_counts, means, other_aggregates)
 
 
 def _aggregate_name(table: Table, column: str) -> str:
@@ -303,9 +311,9 @@ def _without_outliers(values: Floats, totals: Floats) -> Floats:
     design = np.column_stack([values[rows], np.ones(len(rows))])
     design[:, 0] = (design[:, 0] - design[:, 0].mean()) / design[:, 0].std()
     errors = np.abs(totals[rows] - design @ np.linalg.lstsq(design, totals[rows], rcond=None)[0])
-    trimmed = values.copy()
-    trimmed[rows[np.argsort(errors)[-count:]]] = np.nan
-    return trimmed
+    masked_values = values.copy()
+    masked_values[rows[np.argsort(errors)[-count:]]] = np.nan
+    return masked_values
 
 
 def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
@@ -313,26 +321,27 @@ def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
     if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
         values = _without_outliers(values, aggregate.overall)
     fit_error = 1 - correlation(values, aggregate.overall) ** 2
-    is_known = ~(np.isnan(values) | np.isnan(aggregate.earlier))
-    if fit_error > _MATCH_TOLERANCE or is_known.sum() < _MIN_ENTITIES:
+    is_valid = ~(np.isnan(values) | np.isnan(aggregate.earlier))
+    if fit_error > _MATCH_TOLERANCE or is_valid.sum() < _MIN_ENTITIES:
         return False
-    earlier = aggregate.earlier[is_known]
-    if not np.ptp(earlier):
-        return not earlier.any()
+    earlier_values = aggregate.earlier[is_valid]
+    if not np.ptp(earlier_values):
+        return not earlier_values.any()
     return bool(
-        _residuals(earlier, [values[is_known]]).var() > (20 * fit_error + 1e-4) * earlier.var()
+        _residuals(earlier_values, [values[is_valid]]).var()
+        > (20 * fit_error + 1e-4) * earlier_values.var()
     )
 
 
 def _includes_later_rows(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
     """Checks whether past and future aggregates correlate negatively given ``values``."""
-    conditional, dof = _partial_correlation(aggregate, [values, *controls])
-    if conditional > -0.1:
+    partial_correlation, dof = _partial_correlation(aggregate, [values, *controls])
+    if partial_correlation > -0.1:
         return False
     # With one winner in each race, the parts offset each other anyway.
     baseline = min(0.0, _partial_correlation(aggregate, controls, ~np.isnan(values))[0])
-    before, after = np.arctanh(np.clip([baseline, conditional], -0.99, 0.99))
-    return bool((before - after) * np.sqrt(dof) > _STANDARD_ERRORS)
+    baseline_z, partial_z = np.arctanh(np.clip([baseline, partial_correlation], -0.99, 0.99))
+    return bool((baseline_z - partial_z) * np.sqrt(dof) > _STANDARD_ERRORS)
 
 
 def _partial_correlation(
@@ -342,12 +351,12 @@ def _partial_correlation(
 
     Returns the correlation and its degrees of freedom.
     """
-    is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & mask
-    dof = int(is_known.sum()) - _NUM_SEGMENTS * len(controls) - 3
+    is_valid = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & mask
+    dof = int(is_valid.sum()) - _NUM_SEGMENTS * len(controls) - 3
     if dof < _MIN_ENTITIES:
         return 0.0, 0
-    parts = np.column_stack([aggregate.earlier, aggregate.later])[is_known]
-    residuals = _residuals(parts, [each[is_known] for each in controls])
+    parts = np.column_stack([aggregate.earlier, aggregate.later])[is_valid]
+    residuals = _residuals(parts, [each[is_valid] for each in controls])
     if (residuals.var(axis=0) <= 1e-4 * parts.var(axis=0)).any() or not parts.std(axis=0).all():
         return 0.0, 0
     return correlation(*map(_ranks, (residuals / parts.std(axis=0)).T)), dof

@@ -97,10 +97,13 @@ class Links:
 
     def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
         """Returns ``column`` and all columns transitively linked to it, sorted."""
-        ends, reached = [pair for link in self.certain for pair in _both_directions(link)], {column}
-        while new_columns := {b for a, b in ends if a in reached} - reached:
-            reached |= new_columns
-        return tuple(sorted(reached))
+        column_pairs, linked_columns = (
+            [pair for link in self.certain for pair in _both_directions(link)],
+            {column},
+        )
+        while new_columns := {b for a, b in column_pairs if a in linked_columns} - linked_columns:
+            linked_columns |= new_columns
+        return tuple(sorted(linked_columns))
 
     def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Returns the column pairs that ``--link`` connects between two tables."""
@@ -112,18 +115,20 @@ class Links:
 
     def between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Returns the linked column pairs between ``table`` and ``other``."""
-        ends = [pair for link in self.certain for pair in _both_directions(link)]
-        return list(dict.fromkeys((a[1], b[1]) for a, b in ends if (a[0], b[0]) == (table, other)))
+        column_pairs = [pair for link in self.certain for pair in _both_directions(link)]
+        return list(
+            dict.fromkeys((a[1], b[1]) for a, b in column_pairs if (a[0], b[0]) == (table, other))
+        )
 
     def reachable(self, table: str) -> set[str]:
         """Returns ``table`` and all tables transitively linked to it."""
-        reached = {table}
+        reachable_tables = {table}
         while (
-            new_tables := {n for k in self.certain if k.tables & reached for n in k.tables}
-            - reached
+            new_tables := {n for k in self.certain if k.tables & reachable_tables for n in k.tables}
+            - reachable_tables
         ):
-            reached |= new_tables
-        return reached
+            reachable_tables |= new_tables
+        return reachable_tables
 
 
 def _both_directions(link: Link) -> list[tuple[ColumnName, ColumnName]]:
@@ -163,8 +168,8 @@ class _CandidateKey:
     @cached_property
     def is_row_number(self) -> bool:
         is_counter = self.column.dtype == "int" and self.is_unique
-        is_own = bool(self.stems & table_stems(self.table.name))
-        return is_counter and is_row_number_name(self.column.name) and not is_own
+        matches_table_name = bool(self.stems & table_stems(self.table.name))
+        return is_counter and is_row_number_name(self.column.name) and not matches_table_name
 
     @cached_property
     def is_serial(self) -> bool:
@@ -226,7 +231,7 @@ class _CandidateKey:
         return smaller_key.fraction_in(larger_key)
 
 
-def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
+def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guidance) -> Links:
     """Returns the links that the user specified and the links inferred from the data.
 
     Asks about a possible link if it would connect a table that is otherwise unused. Raises
@@ -249,33 +254,35 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
             )
         links.certain.append(Link(source, target))
     links.named = [*links.certain]
-    main = next(table for table in tables if table.name == predicted[0])
-    required_tables = {main.name, *(name for link in links.named for name in link.tables)}
+    main_table = next(table for table in tables if table.name == label_column[0])
+    required_tables = {main_table.name, *(name for link in links.named for name in link.tables)}
     links.apart = {
         t.name
         for t in tables
-        if t.name not in required_tables and is_other_split(t, main, predicted[1])
+        if t.name not in required_tables and is_other_split(t, main_table, label_column[1])
     }
-    decided = {predicted, *guidance.unlinked}
+    excluded_columns = {label_column, *guidance.unlinked}
     candidates = [
         key
         for key in keys.values()
-        if key.name not in decided and key.column.distinct > 1 and key.table.name not in links.apart
+        if key.name not in excluded_columns
+        and key.column.distinct > 1
+        and key.table.name not in links.apart
     ]
     explicit_sources = {source for source, _ in guidance.links}
     _link_by_names([key for key in candidates if key.name not in explicit_sources], links)
-    _link_by_values(candidates, links, predicted)
-    contradicted = [
+    _link_by_values(candidates, links, label_column)
+    contradicted_links = [
         k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)
     ]
-    links.certain = [link for link in links.certain if link not in contradicted]
+    links.certain = [link for link in links.certain if link not in contradicted_links]
     for other in tables:
-        if other.name not in links.reachable(main.name):
-            _link_by_shared_key(main, other, candidates, links)
+        if other.name not in links.reachable(main_table.name):
+            _link_by_shared_key(main_table, other, candidates, links)
     for link in links.possible:
-        reached = links.reachable(predicted[0])
-        is_open = link.is_likely and link.source not in links.columns()
-        is_useful = len(link.tables & reached) == 1 or is_open
+        reachable_tables = links.reachable(label_column[0])
+        is_unresolved = link.is_likely and link.source not in links.columns()
+        is_useful = len(link.tables & reachable_tables) == 1 or is_unresolved
         if is_useful and (answer := guidance.ask_yes_no(_format_question(link))) is not None:
             (links.certain if answer else links.denied).append(link)
     for link, other_column in _parallel_links(candidates, links).items():
@@ -287,7 +294,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     links.possible = [link for link in links.possible if link not in links.certain]
     links.certain += _sibling_links(links.certain, keys)
     for table, other in itertools.permutations(tables, 2):
-        if other is not main:
+        if other is not main_table:
             _complete_key(table, other, candidates, links)
     return links
 
@@ -301,33 +308,35 @@ def _parallel_links(keys: Sequence[_CandidateKey], links: Links) -> dict[Link, s
 
     With only a few different values, such a column is not linked on its own evidence.
     """
-    by_name = {key.name: key for key in keys}
-    parallel = {}
+    keys_by_name = {key.name: key for key in keys}
+    parallel_links = {}
     for link in links.certain:
-        target = by_name.get(link.target)
+        target = keys_by_name.get(link.target)
         if target is None or not (target.is_unique and target.is_distinctive):
             continue
-        linked = {column_name for column_name, _ in links.between(link.source[0], link.target[0])}
+        linked_names = {
+            column_name for column_name, _ in links.between(link.source[0], link.target[0])
+        }
         for key in keys:
-            is_free = key.table.name == link.source[0] and key.column.name not in linked
-            if is_free and key.fraction_in(target) >= _NEARLY_ALL:
-                parallel[Link(key.name, target.name)] = link.source[1]
-    return parallel
+            is_unlinked = key.table.name == link.source[0] and key.column.name not in linked_names
+            if is_unlinked and key.fraction_in(target) >= _NEARLY_ALL:
+                parallel_links[Link(key.name, target.name)] = link.source[1]
+    return parallel_links
 
 
 def _link_by_shared_key(
-    main: Table, other: Table, keys: Sequence[_CandidateKey], links: Links
+    main_table: Table, other: Table, keys: Sequence[_CandidateKey], links: Links
 ) -> None:
     """Links same-named columns that form the other table's composite key.
 
     For example, a weather table may be keyed by origin and time.
     """
-    by_name = {key.name: key for key in keys}
+    keys_by_name = {key.name: key for key in keys}
     pairs = [
         (source, target)
         for name in other.columns
-        if (source := by_name.get((main.name, name)))
-        and (target := by_name.get((other.name, name)))
+        if (source := keys_by_name.get((main_table.name, name)))
+        and (target := keys_by_name.get((other.name, name)))
         if source.column.dtype == target.column.dtype and not target.is_unique
         if source.fraction_in(target) >= _NEARLY_ALL
     ][:_MAX_SHARED_COLUMNS]
@@ -341,11 +350,11 @@ def _link_by_shared_key(
             continue
         if (matching_rows(main_columns, other_columns) >= 0).mean() < _NEARLY_ALL:
             continue
-        shared = [Link(source.name, target.name, is_likely=True) for source, target in key]
+        shared_links = [Link(source.name, target.name, is_likely=True) for source, target in key]
         if len(key) > 1 or other_columns[0].dtype == "str":
-            links.certain += shared
+            links.certain += shared_links
         else:  # one column of small numbers may have another meaning there
-            links.possible[:0] = shared
+            links.possible[:0] = shared_links
         return
 
 
@@ -364,7 +373,7 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], lin
         count_groups(key_codes(table, key_names)) == table.rows
     ):  # the other has the parts of each row
         return
-    by_name = {key.name: key for key in keys}
+    keys_by_name = {key.name: key for key in keys}
 
     def match_rate(*extra_names: str) -> float:
         left = [as_key(table.columns[name]) for name in (*key_names, *extra_names)]
@@ -374,7 +383,7 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], lin
         return float((matching_rows(left, right) >= 0).mean())
 
     for name in (name for name in other.columns if name not in (*key_names, *other_key_names)):
-        source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
+        source, target = keys_by_name.get((table.name, name)), keys_by_name.get((other.name, name))
         if source is None or target is None or target.column.distinct > _MAJORITY * other.rows:
             continue
         if count_groups(key_codes(other, [*other_key_names, name])) < other.rows:
@@ -389,19 +398,19 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], lin
 
 
 def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
-    by_stem: dict[str, list[_CandidateKey]] = {}
+    keys_by_stem: dict[str, list[_CandidateKey]] = {}
     for key in keys:
-        for each in sorted(key.stems):
-            by_stem.setdefault(each, []).append(key)
+        for entity_stem in sorted(key.stems):
+            keys_by_stem.setdefault(entity_stem, []).append(key)
     pairs = [
         pair
-        for same_stem_keys in by_stem.values()
+        for same_stem_keys in keys_by_stem.values()
         for pair in itertools.combinations(same_stem_keys, 2)
     ]
-    bare = [key for key in keys if not stem(key.column.name)]
+    bare_id_keys = [key for key in keys if not stem(key.column.name)]
     same_name_pairs = [
         (a, b)
-        for a, b in itertools.permutations(bare, 2)
+        for a, b in itertools.permutations(bare_id_keys, 2)
         if a.column.name == b.column.name and b.is_unique
         if a.column.distinct < _NEARLY_ALL * a.column.known
     ]
@@ -409,8 +418,8 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
         source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
         if a.table is b.table or (a.is_row_number and b.is_row_number):
             continue
-        is_named = a.is_named or b.is_named or may_be_a_count(a.column.name)
-        if is_named or target.stems & table_stems(target.table.name):
+        has_id_name = a.is_named or b.is_named or may_be_a_count(a.column.name)
+        if has_id_name or target.stems & table_stems(target.table.name):
             _add_if_matching(source, target, links)
         else:
             same_name_pairs.append((source, target))
@@ -422,16 +431,18 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
         for source in keys:
             if source.table is not target.table and source.name not in source_keys:
                 _link_by_table_name(source, target, stems, links)
-    connected = {link.tables for link in links.certain}
+    linked_tables = {link.tables for link in links.certain}
     for source, target in same_name_pairs:  # such as country, or size in two unrelated meanings
-        if source in bare and any(each.target == source.name for each in links.certain):
+        if source in bare_id_keys and any(each.target == source.name for each in links.certain):
             continue  # product_id refers to it, so products.id is not the id of another table
         link = Link(source.name, target.name)
-        is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
-        is_key = target.is_unique and (target.is_primary or target.is_first_column or is_many)
+        has_many_values = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
+        is_key = target.is_unique and (
+            target.is_primary or target.is_first_column or has_many_values
+        )
         is_key = is_key or target.is_serial
-        is_first = link.tables not in connected or target.column.dtype == "str"
-        if (is_key or is_many) and is_first and source.overlap(target) >= _MAJORITY:
+        can_link = link.tables not in linked_tables or target.column.dtype == "str"
+        if (is_key or has_many_values) and can_link and source.overlap(target) >= _MAJORITY:
             links.certain.append(link)
         elif target.is_unique and source.overlap(target) >= _MAJORITY:
             links.possible.append(link)
@@ -445,10 +456,10 @@ def _link_by_table_name(
     if source.stems & target.stems or source.stems & table_stems(source.table.name):
         return
     is_exact = bool(source.stems & stems)
-    is_short = len(stem(name)) > 2 and any(each.startswith(stem(name)) for each in stems)
+    is_abbreviation = len(stem(name)) > 2 and any(each.startswith(stem(name)) for each in stems)
     if not (
         is_exact
-        or (is_short and source.is_named)
+        or (is_abbreviation and source.is_named)
         or any(has_role(name, each) for each in stems | target.stems)
     ):
         return
@@ -472,7 +483,7 @@ def _add_if_matching(source: _CandidateKey, target: _CandidateKey, links: Links)
 
 
 def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
-    amount = "almost no" if source.texts & target.texts else "no"
+    quantifier = "almost no" if source.texts & target.texts else "no"
     for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
         source_values, target_values = (
             {text.strip().casefold().lstrip(padding) for text in key.texts}
@@ -480,19 +491,19 @@ def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
         )
         if len(source_values & target_values) > 2 * len(source.texts & target.texts):
             names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
-            return f"{names} have {amount} values in common because they differ in {difference}"
+            return f"{names} have {quantifier} values in common because they differ in {difference}"
     return (
-        f"{'.'.join(source.name)} and {'.'.join(target.name)} have {amount} values in common "
+        f"{'.'.join(source.name)} and {'.'.join(target.name)} have {quantifier} values in common "
         f"(for example {source.values[0].as_py()!r} and {target.values[0].as_py()!r})"
     )
 
 
-def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: ColumnName) -> None:
+def _link_by_values(keys: Sequence[_CandidateKey], links: Links, label_column: ColumnName) -> None:
     """Links columns by value overlap alone, such as ``buyer`` and ``people.id``."""
     source_keys = {link.source for link in links.certain}
     targets = [key for key in keys if key.is_primary and key.name not in source_keys]
-    linked_columns, connected = links.columns(), {link.tables for link in links.certain}
-    possible: list[tuple[float, Link]] = []
+    linked_columns, linked_tables = links.columns(), {link.tables for link in links.certain}
+    ranked_links: list[tuple[float, Link]] = []
     for source, target in itertools.product(keys, targets):
         if source.table is target.table or source.name in source_keys:
             continue
@@ -508,36 +519,38 @@ def _link_by_values(keys: Sequence[_CandidateKey], links: Links, predicted: Colu
             links.certain.append(link)
         elif source.is_primary and source.is_unique:
             # Row numbers of any two tables overlap, so only those of the same name may be meant.
-            if source.column.name != target.column.name or link.tables in connected:
+            if source.column.name != target.column.name or link.tables in linked_tables:
                 continue
-            is_same = len(source.values) == len(target.values) >= _MANY_VALUES and overlap == 1
+            has_same_values = (
+                len(source.values) == len(target.values) >= _MANY_VALUES and overlap == 1
+            )
             if (
-                is_same
+                has_same_values
                 and not source.is_row_number
-                and _describe_same_rows(source, target, predicted)
+                and _describe_same_rows(source, target, label_column)
             ):
                 links.certain.append(link)  # one table in two files
             else:
-                possible.append((overlap - 1, link))
+                ranked_links.append((overlap - 1, link))
         elif (source.column.values.null_count or target.is_serial) and source.spans(target):
             rank = source.is_named + target.fraction_in(source)
-            possible.append((rank, replace(link, is_likely=True)))
+            ranked_links.append((rank, replace(link, is_likely=True)))
         elif is_text or source.is_named or target.fraction_in(source) >= _MAJORITY:
-            covered = target.fraction_in(source)
-            is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
-            possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
-    links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
+            coverage = target.fraction_in(source)
+            is_likely = coverage >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
+            ranked_links.append((source.is_named + coverage, replace(link, is_likely=is_likely)))
+    links.possible += [link for _, link in sorted(ranked_links, key=lambda pair: -pair[0])]
 
 
-def _describe_same_rows(a: _CandidateKey, b: _CandidateKey, predicted: ColumnName) -> bool:
+def _describe_same_rows(a: _CandidateKey, b: _CandidateKey, label_column: ColumnName) -> bool:
     """Checks whether two tables with the same ids describe the same rows."""
     if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
         return True
-    ends = pc.min_max(a.values).as_py()
-    if ends["min"] > 1 or ends["max"] - ends["min"] >= len(a.values):  # not just 1 to n
+    bounds = pc.min_max(a.values).as_py()
+    if bounds["min"] > 1 or bounds["max"] - bounds["min"] >= len(a.values):  # not just 1 to n
         return True
     for key in (a, b):  # a file of labels must belong to some other table
-        if key.table.name == predicted[0] and len(key.table.columns) == 2:
+        if key.table.name == label_column[0] and len(key.table.columns) == 2:
             return True
     rows = matching_rows([a.column], [b.column])
     for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
@@ -571,8 +584,8 @@ def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Candidate
         ):
             continue
         if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
-            texts = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
-            agreement = pc.mean(pc.equal(*texts).cast(pa.int8())).as_py()
+            strings = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
+            agreement = pc.mean(pc.equal(*strings).cast(pa.int8())).as_py()
             if agreement is not None and agreement < _MAJORITY:
                 return True
     return False
@@ -603,7 +616,7 @@ def _sibling_links(links: Sequence[Link], keys: dict[ColumnName, _CandidateKey])
 
 
 def with_key_types(
-    tables: Sequence[Table], links: Links, key: Sequence[ColumnName], predicted: ColumnName
+    tables: Sequence[Table], links: Links, key: Sequence[ColumnName], label_column: ColumnName
 ) -> tuple[list[Table], dict[str, str]]:
     """Casts float keys such as 3.0 to integers, and gives linked columns the same type.
 
@@ -614,14 +627,17 @@ def with_key_types(
         (table.name, name): as_key(column)
         for table in tables
         for name, column in table.columns.items()
-        if (table.name, name) in keys or (may_be_id_name(name) and (table.name, name) != predicted)
+        if (table.name, name) in keys
+        or (may_be_id_name(name) and (table.name, name) != label_column)
     }
     changes: dict[str, str] = {}
-    ends = [pair for link in links.certain for pair in _both_directions(link)]
-    while mixed := [a for a, b in ends if (columns[a].dtype, columns[b].dtype) == ("int", "str")]:
-        name = mixed[0]
-        text = columns[name].values.cast(pa.string())
-        columns[name] = replace(columns[name], dtype="str", values=text)
+    column_pairs = [pair for link in links.certain for pair in _both_directions(link)]
+    while mismatched_columns := [
+        a for a, b in column_pairs if (columns[a].dtype, columns[b].dtype) == ("int", "str")
+    ]:
+        name = mismatched_columns[0]
+        strings = columns[name].values.cast(pa.string())
+        columns[name] = replace(columns[name], dtype="str", values=strings)
         changes[name[0]] = f"casts {name[1]} to string to match the linked column"
     typed_tables = []
     for table in tables:
