@@ -58,9 +58,9 @@ class EntityState:
 
     def add(self, row: EventRow) -> None:
         """Adds an event, or buffers it if its event time is later than its available_at."""
-        time, available, _ = row.order
-        self.newest = max(self.newest, available)
-        if time <= available:
+        event_time, available_time, _ = row.order
+        self.newest = max(self.newest, available_time)
+        if event_time <= available_time:
             self._aggregate_event(row.order, row.values)
         else:
             self.waiting.append((row.order, row.values))
@@ -69,13 +69,16 @@ class EntityState:
         """Merges ``tile`` into a slot's state for the hop that starts at ``hop`` (µs)."""
         tiles, slot = self.tiles[slot_index], self._slots[slot_index]
         self._invalidate(slot_index, hop)
-        existing = tiles.get(hop)
-        if existing is None:
+        existing_tile = tiles.get(hop)
+        if existing_tile is None:
             tiles[hop] = tile
         elif slot.hop is None:
-            tiles[hop] = slot.algebra.merge(existing[0], tile[0]), max(existing[1], tile[1])
+            tiles[hop] = (
+                slot.algebra.merge(existing_tile[0], tile[0]),
+                max(existing_tile[1], tile[1]),
+            )
         else:
-            tiles[hop] = slot.algebra.merge(existing, tile)
+            tiles[hop] = slot.algebra.merge(existing_tile, tile)
 
     def settle(self, min_query_time: int) -> None:
         """Aggregates buffered events that are now due, and drops expired tiles.
@@ -88,19 +91,21 @@ class EntityState:
             self.waiting = [event for event in self.waiting if event[0][0] >= min_query_time]
             for order, values in due_events:
                 self._aggregate_event(order, values)
-        starts: dict[tuple[int, int], int] = {}  # many aggregations have the same window
-        for number, tiles in enumerate(self.tiles):
-            slot = self._slots[number]
+        window_starts: dict[tuple[int, int], int] = {}  # many aggregations have the same window
+        for slot_index, tiles in enumerate(self.tiles):
+            slot = self._slots[slot_index]
             if tiles and slot.window is not None and slot.hop is not None:
                 window_and_hop = slot.window, slot.hop
-                start = starts.get(window_and_hop)
+                start = window_starts.get(window_and_hop)
                 if start is None:
-                    start = starts[window_and_hop] = window_start(min_query_time, *window_and_hop)
+                    start = window_starts[window_and_hop] = window_start(
+                        min_query_time, *window_and_hop
+                    )
                 expired_hops = [hop for hop in tiles if hop < start]
                 for hop in expired_hops:
                     del tiles[hop]
                 if expired_hops:  # may include the latest hop, if an event arrived very late
-                    self._closed.pop(self._slots.places[number][0], None)
+                    self._closed.pop(self._slots.places[slot_index][0], None)
 
     def _aggregate_event(self, order: Order, values: tuple[Any, ...]) -> None:
         for slot_index, value in enumerate(values):
@@ -114,10 +119,10 @@ class EntityState:
     def _invalidate(self, slot_index: int, hop: int) -> None:
         """Drops the cached bytes of a group if a hop other than the latest is about to change."""
         if self._closed:
-            group = self._slots.places[slot_index][0]
-            closed = self._closed.get(group)
-            if closed is not None and closed.latest != hop:
-                del self._closed[group]
+            group_index = self._slots.places[slot_index][0]
+            closed_hops = self._closed.get(group_index)
+            if closed_hops is not None and closed_hops.latest != hop:
+                del self._closed[group_index]
 
     def pack(self) -> bytes:
         """Packs the state as a tail cell."""
@@ -129,30 +134,30 @@ class EntityState:
             HEAD_FORMAT, [self._pack_head_group(n) for n in range(len(self._slots.groups))]
         )
 
-    def _pack_cell(self, kind: int, blocks: list[bytes]) -> bytes:
+    def _pack_cell(self, cell_format: int, blocks: list[bytes]) -> bytes:
         blocks.append(_pack_future_events(self.waiting))
         header = self._slots.header
-        starts = accumulate(map(len, blocks[:-1]), initial=header.size)
-        return header.pack(kind, len(blocks), *starts) + b"".join(blocks)
+        block_offsets = accumulate(map(len, blocks[:-1]), initial=header.size)
+        return header.pack(cell_format, len(blocks), *block_offsets) + b"".join(blocks)
 
     def _pack_head_group(self, group_index: int) -> bytes:
         group = self._slots.groups[group_index]
         if group.hop is None:
             return _pack_unwindowed(group, self.tiles)
-        closed, out = self._closed_hops(group_index), BinaryWriter()
-        if closed.latest is not None:
+        closed_hops, out = self._closed_hops(group_index), BinaryWriter()
+        if closed_hops.latest is not None:
             for index, algebra in zip(group.members, group.algebras, strict=True):
-                tile = self.tiles[index].get(closed.latest)
+                tile = self.tiles[index].get(closed_hops.latest)
                 algebra.write(algebra.empty() if tile is None else tile, out)
-        return closed.packed + out.done()
+        return closed_hops.packed + out.done()
 
     def _closed_hops(self, group_index: int) -> ClosedHops:
-        closed = self._closed.get(group_index)
-        if closed is None:
-            closed = self._closed[group_index] = pack_closed_hops(
+        closed_hops = self._closed.get(group_index)
+        if closed_hops is None:
+            closed_hops = self._closed[group_index] = pack_closed_hops(
                 self._slots.groups[group_index], self.tiles
             )
-        return closed
+        return closed_hops
 
     def dump(self) -> bytes:
         """Serializes the full state for a checkpoint."""
@@ -160,28 +165,28 @@ class EntityState:
         out.time(self.newest)
         for index, (slot, tiles) in enumerate(zip(self._slots, self.tiles, strict=True)):
             out.whole(len(tiles))
-            latest: int | None = 0
+            latest_hop: int | None = 0
             if slot.hop is not None:
-                number, member_index = self._slots.places[index]
-                closed = self._closed_hops(number)
-                latest = closed.latest
-                out.written(closed.dumped[member_index])
-            if latest is not None and latest in tiles:
-                out.whole(latest)
-                _write_tile(slot, tiles[latest], out)
+                group_index, member_index = self._slots.places[index]
+                closed_hops = self._closed_hops(group_index)
+                latest_hop = closed_hops.latest
+                out.written(closed_hops.dumped[member_index])
+            if latest_hop is not None and latest_hop in tiles:
+                out.whole(latest_hop)
+                _write_tile(slot, tiles[latest_hop], out)
         _write_future_events(self.waiting, out)
         return out.done()
 
     @classmethod
     def load(cls, slots: Slots, data: bytes) -> EntityState:
         """Deserializes the output of ``dump``. Raises DamagedData if it is corrupt."""
-        state, source = cls(slots), BinaryReader(data)
-        state.newest = source.time()
+        state, reader = cls(slots), BinaryReader(data)
+        state.newest = reader.time()
         for slot, tiles in zip(slots, state.tiles, strict=True):
-            for _ in range(source.whole()):
-                hop = source.whole()
-                tiles[hop] = _read_tile(slot, source)
-        state.waiting = _read_future_events(source)
+            for _ in range(reader.whole()):
+                hop = reader.whole()
+                tiles[hop] = _read_tile(slot, reader)
+        state.waiting = _read_future_events(reader)
         return state
 
 
@@ -193,24 +198,24 @@ def add_to_tiles(
     An unwindowed aggregation has a single tile, stored as (partial, latest event time).
     """
     if slot.hop is None:
-        existing, newest = tiles.get(0) or (slot.algebra.empty(), NEVER)
+        partial, newest_time = tiles.get(0) or (slot.algebra.empty(), NEVER)
         tiles[0] = (
-            slot.algebra.add(existing, value, order),
-            newest_event_time(newest, value, order),
+            slot.algebra.add(partial, value, order),
+            newest_event_time(newest_time, value, order),
         )
         return
     hop = floor_to(order[0], slot.hop)
-    existing = tiles.get(hop)
+    partial = tiles.get(hop)
     tiles[hop] = slot.algebra.add(
-        slot.algebra.empty() if existing is None else existing, value, order
+        slot.algebra.empty() if partial is None else partial, value, order
     )
 
 
-def newest_event_time(newest: int, value: Any, order: Order) -> int:
+def newest_event_time(newest_time: int, value: Any, order: Order) -> int:
     """Returns the latest event time (µs) after adding a value, ignoring grouped nulls."""
     if isinstance(value, tuple) and value[1] is None:
-        return newest
-    return max(newest, order[0])
+        return newest_time
+    return max(newest_time, order[0])
 
 
 class OpenCell:
@@ -220,30 +225,30 @@ class OpenCell:
 
     def __init__(self, slots: Slots, data: bytes) -> None:
         try:
-            cell_format, count, *blocks = slots.header.unpack_from(data)
+            cell_format, count, *block_offsets = slots.header.unpack_from(data)
         except struct.error:
             raise DamagedData("a stored cell is truncated", _HINT) from None
-        if count != len(blocks) or (cell_format != HEAD_FORMAT and cell_format != FORMAT):
+        if count != len(block_offsets) or (cell_format != HEAD_FORMAT and cell_format != FORMAT):
             raise DamagedData(
                 "a stored cell belongs to another view or has an unknown format", _HINT
             )
         self.slots = slots
         self._is_head = cell_format == HEAD_FORMAT
         self._data = data
-        self._blocks = blocks
+        self._blocks = block_offsets
         self._decoded: dict[Any, Any] = {}
-        future_events = blocks[-1]
-        is_empty = data[future_events : future_events + 1] == _NO_FUTURE_EVENTS
+        future_events_start = block_offsets[-1]
+        is_empty = data[future_events_start : future_events_start + 1] == _NO_FUTURE_EVENTS
         self.waiting: FutureEvents = (
-            [] if is_empty else _read_future_events(BinaryReader(data, future_events))
+            [] if is_empty else _read_future_events(BinaryReader(data, future_events_start))
         )
 
     def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
         """Returns an unwindowed group's partials and latest event times (µs), or None if empty."""
         if number not in self._decoded:
             self._decoded[number] = self._read_unwindowed(number)
-        decoded: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
-        return decoded
+        decoded_group: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
+        return decoded_group
 
     def since(self, group_index: int, start: int) -> list[Partial] | None:
         """Merges a group's partials for hops at or after ``start`` (µs); None if there are none."""
@@ -252,17 +257,20 @@ class OpenCell:
         if index == len(hops):
             return None
         key = (group_index, index)
-        parts: list[Partial] | None = self._decoded.get(key)
-        if parts is None:
+        partials: list[Partial] | None = self._decoded.get(key)
+        if partials is None:
             (offset,) = _OFFSET.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
-            source = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
+            reader = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
             algebras = self.slots.groups[group_index].algebras
-            parts = [algebra.read(source) for algebra in algebras]
+            partials = [algebra.read(reader) for algebra in algebras]
             if self._is_head and index + 1 < len(hops):
-                latest = self.since(group_index, hops[-1]) or ()
-                parts = [a.merge(x, y) for a, x, y in zip(algebras, parts, latest, strict=True)]
-            self._decoded[key] = parts
-        return parts
+                latest_partials = self.since(group_index, hops[-1]) or ()
+                partials = [
+                    a.merge(x, y)
+                    for a, x, y in zip(algebras, partials, latest_partials, strict=True)
+                ]
+            self._decoded[key] = partials
+        return partials
 
     def locate_since(
         self, group_index: int, start: int, buffers: list[bytes], offsets: list[int]
@@ -271,11 +279,11 @@ class OpenCell:
         data, block_start = self._data, self._blocks[group_index]
         if block_start + _OFFSET_BYTES == self._blocks[group_index + 1]:
             return
-        count, earliest = _HOPS_HEADER.unpack_from(data, block_start)
+        count, earliest_hop = _HOPS_HEADER.unpack_from(data, block_start)
         offset_table = block_start + _OFFSET_BYTES + _HOP_BYTES * count
-        partials = offset_table + _OFFSET_BYTES * count
+        partials_start = offset_table + _OFFSET_BYTES * count
         index = 0
-        if earliest < start:
+        if earliest_hop < start:
             index = bisect_left(
                 _decode_hops(data[block_start + _OFFSET_BYTES : offset_table]), start
             )
@@ -283,11 +291,13 @@ class OpenCell:
                 return
         buffers.append(data)
         offsets.append(
-            partials + _OFFSET.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0]
+            partials_start + _OFFSET.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0]
         )
         if self._is_head and index + 1 < count:
             buffers.append(data)
-            offsets.append(partials + _OFFSET.unpack_from(data, partials - _OFFSET_BYTES)[0])
+            offsets.append(
+                partials_start + _OFFSET.unpack_from(data, partials_start - _OFFSET_BYTES)[0]
+            )
 
     def locate_unwindowed(self, group_index: int, buffers: list[bytes], offsets: list[int]) -> None:
         """Appends a non-empty unwindowed group's location to ``buffers`` and ``offsets``.
@@ -303,9 +313,9 @@ class OpenCell:
         start = self._blocks[group_index]
         if start == self._blocks[group_index + 1]:
             return None
-        source, algebras = BinaryReader(self._data, start), self.slots.groups[group_index].algebras
-        newest = source.many_times(len(algebras))
-        return [algebra.read(source) for algebra in algebras], newest
+        reader, algebras = BinaryReader(self._data, start), self.slots.groups[group_index].algebras
+        newest_times = reader.many_times(len(algebras))
+        return [algebra.read(reader) for algebra in algebras], newest_times
 
     def _read_hops(self, group_index: int) -> tuple[Sequence[int], int]:
         """Returns a group's hop start times (µs) and the location of its offset table."""
@@ -353,18 +363,18 @@ def _pack_future_events(future_events: FutureEvents) -> bytes:
 
 def _write_tile(slot: CompiledAggregation, tile: Partial, out: BinaryWriter) -> None:
     if slot.hop is None:
-        partial, newest = tile
-        out.time(newest)
+        partial, newest_time = tile
+        out.time(newest_time)
         slot.algebra.write(partial, out)
     else:
         slot.algebra.write(tile, out)
 
 
-def _read_tile(slot: CompiledAggregation, source: BinaryReader) -> Partial:
+def _read_tile(slot: CompiledAggregation, reader: BinaryReader) -> Partial:
     if slot.hop is None:
-        newest = source.time()
-        return slot.algebra.read(source), newest
-    return slot.algebra.read(source)
+        newest_time = reader.time()
+        return slot.algebra.read(reader), newest_time
+    return slot.algebra.read(reader)
 
 
 def _write_future_events(future_events: FutureEvents, out: BinaryWriter) -> None:
@@ -376,21 +386,21 @@ def _write_future_events(future_events: FutureEvents, out: BinaryWriter) -> None
             out.value("!" if value is FAILED else [value] if value is not None else None)
 
 
-def _read_future_events(source: BinaryReader) -> FutureEvents:
+def _read_future_events(reader: BinaryReader) -> FutureEvents:
     return [
-        (tuple(source.value()), tuple(_read_value(source) for _ in range(source.whole())))
-        for _ in range(source.whole())
+        (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.whole())))
+        for _ in range(reader.whole())
     ]
 
 
-def _read_value(source: BinaryReader) -> Any:
-    value = source.value()
+def _read_value(reader: BinaryReader) -> Any:
+    value = reader.value()
     if value is None:
         return None
     if value == "!":
         return FAILED
-    (inner,) = value
-    return tuple(inner) if isinstance(inner, list) else inner
+    (inner_value,) = value
+    return tuple(inner_value) if isinstance(inner_value, list) else inner_value
 
 
 _NO_FUTURE_EVENTS = _pack_future_events([])
@@ -417,13 +427,13 @@ class ClosedHops:
 def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     """Encodes all of a group's hops except the latest."""
     hops = hops_of(group, tiles)
-    earlier = hops[:-1]
-    packed = pack_hops(hops, pack_suffix_aggregates(group, tiles, earlier))
-    dumped = [
-        _dump_tiles(algebra, tiles[index], earlier)
+    earlier_hops = hops[:-1]
+    packed_hops = pack_hops(hops, pack_suffix_aggregates(group, tiles, earlier_hops))
+    dumped_tiles = [
+        _dump_tiles(algebra, tiles[index], earlier_hops)
         for index, algebra in zip(group.members, group.algebras, strict=True)
     ]
-    return ClosedHops(hops[-1] if hops else None, packed, tuple(dumped))
+    return ClosedHops(hops[-1] if hops else None, packed_hops, tuple(dumped_tiles))
 
 
 def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
@@ -462,15 +472,15 @@ def pack_hops(hops: Sequence[int], parts: Sequence[bytes]) -> bytes:
 
 def _pack_suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> list[bytes]:
     merge, write = algebra.merge, algebra.write
-    partial, packed, suffixes = algebra.empty(), b"", []
+    partial, packed_partial, suffixes = algebra.empty(), b"", []
     for hop in reversed(hops):
         tile = tiles.get(hop)
-        merged = partial if tile is None else merge(tile, partial)
-        if merged is not partial or not packed:
+        merged_partial = partial if tile is None else merge(tile, partial)
+        if merged_partial is not partial or not packed_partial:
             out = BinaryWriter()
-            write(merged, out)
-            partial, packed = merged, out.done()
-        suffixes.append(packed)
+            write(merged_partial, out)
+            partial, packed_partial = merged_partial, out.done()
+        suffixes.append(packed_partial)
     return suffixes[::-1]
 
 

@@ -29,42 +29,55 @@ EXPIRED = Value(None, "expired")
 def aggregate(
     slots: Sequence[tuple[int, CompiledAggregation]],
     cells: Sequence[OpenCell],
-    q: int,
+    query_time: int,
     ttl: int | None,
 ) -> list[Value]:
-    """Computes the values of (index, aggregation) pairs as of ``q`` (µs).
+    """Computes the values of (index, aggregation) pairs as of ``query_time`` (µs).
 
     ``cells`` are a tail and its heads. Without any, the entity has never been seen, and the state
     is ``absent``. ``ttl`` is in µs.
     """
     if not cells:
         return [Value(slot.algebra.finish(slot.algebra.empty()), "absent") for _, slot in slots]
-    return [_compute_value(index, slot, cells, q, ttl) for index, slot in slots]
+    return [_compute_value(index, slot, cells, query_time, ttl) for index, slot in slots]
 
 
 def _compute_value(
-    index: int, slot: CompiledAggregation, cells: Sequence[OpenCell], q: int, ttl: int | None
+    index: int,
+    slot: CompiledAggregation,
+    cells: Sequence[OpenCell],
+    query_time: int,
+    ttl: int | None,
 ) -> Value:
     group_index, member_index = cells[0].slots.places[index]
-    algebra, merged, newest = slot.algebra, slot.algebra.empty(), NEVER
-    start = NEVER if slot.window is None else window_start(q, slot.window, slot.hop or 1)
+    algebra, merged_partial, newest_time = slot.algebra, slot.algebra.empty(), NEVER
+    start = NEVER if slot.window is None else window_start(query_time, slot.window, slot.hop or 1)
     for cell in cells:
         if slot.window is None:
-            unwindowed = cell.whole(group_index)
-            partials = None if unwindowed is None else unwindowed[0]
-            newest = newest if unwindowed is None else max(newest, unwindowed[1][member_index])
+            unwindowed_group = cell.whole(group_index)
+            partials = None if unwindowed_group is None else unwindowed_group[0]
+            newest_time = (
+                newest_time
+                if unwindowed_group is None
+                else max(newest_time, unwindowed_group[1][member_index])
+            )
         else:
             partials = cell.since(group_index, start)
         if partials is not None:
-            merged = algebra.merge(merged, partials[member_index])
+            merged_partial = algebra.merge(merged_partial, partials[member_index])
     for cell in cells:
         for order, values in cell.waiting:
-            if start <= order[0] < q and values[index] is not None:
-                merged = algebra.add(merged, values[index], order)
-                newest = newest_event_time(newest, values[index], order)
-    if slot.window is None and ttl is not None and newest != NEVER and q - newest > ttl:
+            if start <= order[0] < query_time and values[index] is not None:
+                merged_partial = algebra.add(merged_partial, values[index], order)
+                newest_time = newest_event_time(newest_time, values[index], order)
+    if (
+        slot.window is None
+        and ttl is not None
+        and newest_time != NEVER
+        and query_time - newest_time > ttl
+    ):
         return EXPIRED
-    return finish_partial(algebra, merged)
+    return finish_partial(algebra, merged_partial)
 
 
 def finish_partial(algebra: Algebra, partial: Partial) -> Value:

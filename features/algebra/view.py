@@ -64,10 +64,10 @@ class ViewAlgebra:
     def rows(self, events: pa.Table) -> Iterator[EventRow]:
         """Yields a row for each event with a non-null key. The events must be well-formed."""
         columns = typed_columns(events, self.source, self.columns)
-        parts = [
+        slot_inputs = [
             plain_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
         ]
-        values = zip(*parts, strict=True) if parts else iter([()] * events.num_rows)
+        values = zip(*slot_inputs, strict=True) if slot_inputs else iter([()] * events.num_rows)
         keys = zip(*(to_plain_list(columns[key], "") for key in self.view.entity.keys), strict=True)
         for key, order, row in zip(
             keys, event_sort_keys(columns, self.source), values, strict=True
@@ -85,12 +85,12 @@ def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dic
 
 def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
     """Yields each event's sort key: (event time, available time, sequence)."""
-    times = to_plain_list(columns[source.event_time], "")
-    available = to_plain_list(columns[source.available_at], "")
-    sequence: Sequence[Any] = [None] * len(times)
+    event_times = to_plain_list(columns[source.event_time], "")
+    available_times = to_plain_list(columns[source.available_at], "")
+    sequence_numbers: Sequence[Any] = [None] * len(event_times)
     if source.sequence is not None:
-        sequence = to_plain_list(columns[source.sequence], "")
-    return zip(times, available, sequence, strict=True)
+        sequence_numbers = to_plain_list(columns[source.sequence], "")
+    return zip(event_times, available_times, sequence_numbers, strict=True)
 
 
 def micros(column: pa.Array | pa.ChunkedArray) -> Times:
@@ -115,8 +115,8 @@ def on_time_events(events: pa.Table, source: Source) -> pa.Table:
     if any(events.column(name).null_count for name in (source.event_time, source.available_at)):
         events = events.filter(well_formed_mask(events, source))
     if source.lateness is not None:
-        too_late = late_event_mask(events, source)
-        events = events.filter(pa.array(~too_late)) if too_late.any() else events
+        is_late = late_event_mask(events, source)
+        events = events.filter(pa.array(~is_late)) if is_late.any() else events
     return events
 
 
@@ -132,8 +132,10 @@ def late_event_mask(events: pa.Table, source: Source) -> Mask:
     """Returns a mask of the events that exceed the source's allowed lateness."""
     if source.lateness is None:
         return np.zeros(events.num_rows, dtype=bool)
-    age = micros(events.column(source.available_at)) - micros(events.column(source.event_time))
-    return np.asarray(age > source.lateness)
+    lateness_us = micros(events.column(source.available_at)) - micros(
+        events.column(source.event_time)
+    )
+    return np.asarray(lateness_us > source.lateness)
 
 
 def duplicate_mask(events: pa.Table, source: Source) -> Mask | None:
@@ -174,10 +176,10 @@ def _order_by_content(order: Times, ties: Mask, events: pa.Table, source: Source
     columns = {
         n: sortable(column) for n, column in typed_columns(tied_events, source, names).items()
     }
-    run = np.cumsum(np.concatenate([[True], ~ties]))[indexes]
-    content = pa.table({"": run, **columns})
-    by_content = pc.sort_indices(content, [(name, "ascending") for name in content.column_names])
-    order[indexes] = order[indexes][by_content.to_numpy()]
+    tie_groups = np.cumsum(np.concatenate([[True], ~ties]))[indexes]
+    content = pa.table({"": tie_groups, **columns})
+    content_order = pc.sort_indices(content, [(name, "ascending") for name in content.column_names])
+    order[indexes] = order[indexes][content_order.to_numpy()]
 
 
 def event_ids(events: pa.Table, source: Source) -> pa.Array:

@@ -25,11 +25,11 @@ class BadValues:
     def count(self, view: str, features: AsOf) -> None:
         """Counts the errors and NaNs in a view's computed features."""
         for name, mask in features.errors.items():
-            if errors := int(np.count_nonzero(mask)):
-                self.errors[f"{view}:{name}"] += errors
+            if error_count := int(np.count_nonzero(mask)):
+                self.errors[f"{view}:{name}"] += error_count
         for name, values in features.columns.items():
-            if pa.types.is_floating(values.type) and (nans := pc.is_nan(values).true_count):
-                self.nans[f"{view}:{name}"] += nans
+            if pa.types.is_floating(values.type) and (nan_count := pc.is_nan(values).true_count):
+                self.nans[f"{view}:{name}"] += nan_count
 
     def update(self, *others: BadValues) -> None:
         """Merges the counts from ``others`` into this instance."""

@@ -13,10 +13,10 @@ NO_VALUE = np.iinfo(np.int64).min
 def count(intervals: Intervals) -> Ints:
     """Returns the number of intervals that cover each query."""
     size = intervals.size + 1
-    change = np.bincount(intervals.first, minlength=size) - np.bincount(
+    deltas = np.bincount(intervals.first, minlength=size) - np.bincount(
         intervals.end, minlength=size
     )
-    return np.cumsum(change[:-1])
+    return np.cumsum(deltas[:-1])
 
 
 def total(intervals: Intervals, weights: Ints) -> Ints:
@@ -24,10 +24,10 @@ def total(intervals: Intervals, weights: Ints) -> Ints:
 
     Arithmetic is modulo 2**64, so the result is exact if the sum fits in int64.
     """
-    change = np.zeros(intervals.size + 1, dtype=np.int64)
-    np.add.at(change, intervals.first, weights)
-    np.subtract.at(change, intervals.end, weights)
-    return np.cumsum(change[:-1])
+    deltas = np.zeros(intervals.size + 1, dtype=np.int64)
+    np.add.at(deltas, intervals.first, weights)
+    np.subtract.at(deltas, intervals.end, weights)
+    return np.cumsum(deltas[:-1])
 
 
 def latest(intervals: Intervals) -> Ints:
@@ -36,12 +36,12 @@ def latest(intervals: Intervals) -> Ints:
     Among the intervals that start before a query, the last one also ends last. If it has already
     ended, so have all the others.
     """
-    newest = np.full(intervals.size + 1, -1, dtype=np.int64)
-    newest[intervals.first] = np.arange(len(intervals.first))  # the last assignment wins
-    newest = np.maximum.accumulate(newest[:-1])
+    last_indexes = np.full(intervals.size + 1, -1, dtype=np.int64)
+    last_indexes[intervals.first] = np.arange(len(intervals.first))  # the last assignment wins
+    last_indexes = np.maximum.accumulate(last_indexes[:-1])
     if len(intervals.end):
-        newest[intervals.end[newest] <= np.arange(intervals.size)] = -1
-    return newest
+        last_indexes[intervals.end[last_indexes] <= np.arange(intervals.size)] = -1
+    return last_indexes
 
 
 def max_keys(intervals: Intervals, keys: Ints) -> Ints:
@@ -50,17 +50,17 @@ def max_keys(intervals: Intervals, keys: Ints) -> Ints:
     Every interval is the union of two runs whose length is a power of two. The keys of a run are
     passed on to its halves, from the longest runs down to single queries.
     """
-    greatest = np.full(intervals.size, NO_VALUE, dtype=np.int64)
+    maxima = np.full(intervals.size, NO_VALUE, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)
     for level in range(int(levels.max()) if len(levels) else -1, -1, -1):
-        at_level = np.flatnonzero(levels == level)
-        if len(at_level):
-            np.maximum.at(greatest, intervals.first[at_level], keys[at_level])
-            np.maximum.at(greatest, intervals.end[at_level] - (1 << level), keys[at_level])
+        level_indexes = np.flatnonzero(levels == level)
+        if len(level_indexes):
+            np.maximum.at(maxima, intervals.first[level_indexes], keys[level_indexes])
+            np.maximum.at(maxima, intervals.end[level_indexes] - (1 << level), keys[level_indexes])
         if level:
-            half = 1 << (level - 1)
-            np.maximum(greatest[half:], greatest[:-half].copy(), out=greatest[half:])
-    return greatest
+            half_span = 1 << (level - 1)
+            np.maximum(maxima[half_span:], maxima[:-half_span].copy(), out=maxima[half_span:])
+    return maxima
 
 
 def top_ranks(intervals: Intervals, ranks: Ints, k: int) -> Ints:
@@ -69,22 +69,26 @@ def top_ranks(intervals: Intervals, ranks: Ints, k: int) -> Ints:
     Ranks must be distinct and non-negative. Rows are padded with −1. Uses the same algorithm as
     ``max_keys``.
     """
-    best = np.full((intervals.size, k), -1, dtype=np.int64)
+    best_ranks = np.full((intervals.size, k), -1, dtype=np.int64)
     levels = _log2(intervals.end - intervals.first)
     for level in range(int(levels.max()) if len(levels) else -1, -1, -1):
-        at_level = np.flatnonzero(levels == level)
-        if len(at_level):
-            first, end = intervals.first[at_level], intervals.end[at_level] - (1 << level)
-            cells = np.concatenate([first, end])
-            best = _merge_top_k(
-                best, _top_k_by_cell(cells, np.tile(ranks[at_level], 2), intervals.size, k)
+        level_indexes = np.flatnonzero(levels == level)
+        if len(level_indexes):
+            left_starts, right_starts = (
+                intervals.first[level_indexes],
+                intervals.end[level_indexes] - (1 << level),
+            )
+            cells = np.concatenate([left_starts, right_starts])
+            best_ranks = _merge_top_k(
+                best_ranks,
+                _top_k_by_cell(cells, np.tile(ranks[level_indexes], 2), intervals.size, k),
             )
         if level:
-            half = 1 << (level - 1)
-            shifted = np.full_like(best, -1)
-            shifted[half:] = best[:-half]
-            best = _merge_top_k(best, shifted)
-    return best
+            half_span = 1 << (level - 1)
+            shifted_ranks = np.full_like(best_ranks, -1)
+            shifted_ranks[half_span:] = best_ranks[:-half_span]
+            best_ranks = _merge_top_k(best_ranks, shifted_ranks)
+    return best_ranks
 
 
 def _log2(lengths: Ints) -> np.ndarray[tuple[int], np.dtype[np.int8]]:
@@ -100,7 +104,7 @@ def _merge_top_k(a: Ints, b: Ints) -> Ints:
 
 
 def _top_k_by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:
-    by_cell = np.full((size, k), -1, dtype=np.int64)
+    ranks_by_cell = np.full((size, k), -1, dtype=np.int64)
     order = np.lexsort((-ranks, cells))
     cells, ranks = cells[order], ranks[order]
     is_duplicate = np.zeros(len(cells), dtype=bool)
@@ -109,5 +113,5 @@ def _top_k_by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:
     starts = np.searchsorted(cells, cells)
     position = np.arange(len(cells)) - starts
     in_top_k = position < k
-    by_cell[cells[in_top_k], position[in_top_k]] = ranks[in_top_k]
-    return by_cell
+    ranks_by_cell[cells[in_top_k], position[in_top_k]] = ranks[in_top_k]
+    return ranks_by_cell

@@ -49,38 +49,45 @@ class ScaledIntegers:
         if self.place is None:
             yield from (part.astype(np.int64, copy=False) for part in self.parts)
             return
-        places = set(np.flatnonzero(np.bincount(self.place)).tolist())
-        for digit in range(max(places) + len(self.parts)):
+        digit_offsets = set(np.flatnonzero(np.bincount(self.place)).tolist())
+        for digit in range(max(digit_offsets) + len(self.parts)):
             column = np.zeros(len(self.place), dtype=np.int64)
             for i, part in enumerate(self.parts):
-                if digit - i in places:
+                if digit - i in digit_offsets:
                     np.copyto(column, part, where=self.place == digit - i)
             yield column
 
 
 def scale_floats(values: Floats) -> ScaledIntegers:
     """Converts finite floats to integer multiples of a common power of two."""
-    by_block = (_exponent_range(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE))
-    scales = [scale for scale in by_block if scale is not None]
-    if not scales:
+    block_ranges = (
+        _exponent_range(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE)
+    )
+    exponent_ranges = [block_range for block_range in block_ranges if block_range is not None]
+    if not exponent_ranges:
         return ScaledIntegers((np.zeros(len(values), dtype=np.int64),), None, 0)
-    lowest, top = min(s.lowest for s in scales), max(s.top for s in scales)
-    if top - lowest + len(values).bit_length() <= _SAFE_BITS:
-        return ScaledIntegers((np.ldexp(values, -lowest).astype(np.int64),), None, lowest)
-    low = min(s.least for s in scales)
+    lowest_bit, top_bit = (
+        min(s.lowest for s in exponent_ranges),
+        max(s.top for s in exponent_ranges),
+    )
+    if top_bit - lowest_bit + len(values).bit_length() <= _SAFE_BITS:
+        return ScaledIntegers((np.ldexp(values, -lowest_bit).astype(np.int64),), None, lowest_bit)
+    min_exponent = min(s.least for s in exponent_ranges)
     parts = tuple(np.empty(len(values), dtype=np.int32) for _ in range(3))
     digit_offset = np.empty(len(values), dtype=np.int16)
     for block in blocks(len(values), _SPLIT_BATCH_SIZE):
-        digit_offset[block] = _fill_digits([part[block] for part in parts], values[block], low)
-    return ScaledIntegers(parts, digit_offset if digit_offset.any() else None, low)
+        digit_offset[block] = _fill_digits(
+            [part[block] for part in parts], values[block], min_exponent
+        )
+    return ScaledIntegers(parts, digit_offset if digit_offset.any() else None, min_exponent)
 
 
 def scale_integers(values: Ints) -> ScaledIntegers:
     """Wraps int64 values, splitting them into digits if their sum could overflow."""
     if not len(values):
         return ScaledIntegers((values,), None, 0)
-    greatest = max(int(values.max()), -int(values.min()))
-    if greatest.bit_length() + len(values).bit_length() <= _SAFE_BITS:
+    max_magnitude = max(int(values.max()), -int(values.min()))
+    if max_magnitude.bit_length() + len(values).bit_length() <= _SAFE_BITS:
         return ScaledIntegers((values,), None, 0)
     return ScaledIntegers(_split_into_digits(values), None, 0)
 
@@ -89,8 +96,8 @@ def square_exactly(integers: ScaledIntegers) -> ScaledIntegers:
     """Returns the exact square of each value."""
     parts = integers.parts
     if len(parts) == 1:
-        greatest = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
-        if 2 * greatest.bit_length() + len(parts[0]).bit_length() <= _SAFE_BITS:
+        max_magnitude = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
+        if 2 * max_magnitude.bit_length() + len(parts[0]).bit_length() <= _SAFE_BITS:
             return ScaledIntegers((parts[0] * parts[0],), None, 2 * integers.exponent)
         parts = _split_into_digits(parts[0])
     digit_offset = None if integers.place is None else integers.place * np.int16(2)
@@ -117,9 +124,9 @@ def _exponent_range(values: Floats) -> _ExponentRange | None:
     mantissas, exponents = mantissas[is_nonzero], exponents[is_nonzero]
     if not len(mantissas):
         return None
-    zeros = np.bitwise_count((mantissas & -mantissas) - 1)
-    top = int(exponents.max()) + _FRACTION_BITS + 1
-    return _ExponentRange(int((exponents + zeros).min()), int(exponents.min()), top)
+    trailing_zeros = np.bitwise_count((mantissas & -mantissas) - 1)
+    top_bit = int(exponents.max()) + _FRACTION_BITS + 1
+    return _ExponentRange(int((exponents + trailing_zeros).min()), int(exponents.min()), top_bit)
 
 
 def _split(values: Floats) -> tuple[Ints, Ints]:
@@ -131,24 +138,28 @@ def _split(values: Floats) -> tuple[Ints, Ints]:
     return mantissas, np.maximum(exponents, 1) - _BIAS
 
 
-def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> Ints:
+def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, min_exponent: int) -> Ints:
     """Fills ``parts`` with digits in units of ``2**low`` and returns the digit offsets."""
     mantissas, exponents = _split(values)
-    digit_offset, offset = np.divmod(np.where(mantissas == 0, 0, exponents - low), BITS)
-    lower = (mantissas & _MASK) << offset
-    upper = ((mantissas >> BITS) << offset) + (lower >> BITS)
+    digit_offset, bit_offset = np.divmod(
+        np.where(mantissas == 0, 0, exponents - min_exponent), BITS
+    )
+    low_bits = (mantissas & _MASK) << bit_offset
+    high_bits = ((mantissas >> BITS) << bit_offset) + (low_bits >> BITS)
     signs = np.where(values < 0, -1, 1)
-    for part, digit in zip(parts, (lower & _MASK, upper & _MASK, upper >> BITS), strict=True):
+    for part, digit in zip(
+        parts, (low_bits & _MASK, high_bits & _MASK, high_bits >> BITS), strict=True
+    ):
         np.multiply(digit, signs, out=part, casting="unsafe")
     return digit_offset
 
 
 def _split_into_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
-    size = np.abs(values).view(np.uint64)  # |−2**63| is 2**63 without a sign
+    magnitudes = np.abs(values).view(np.uint64)  # |−2**63| is 2**63 without a sign
     signs = np.where(values < 0, -1, 1)
-    digits = size & np.uint64(_MASK), (size >> np.uint64(BITS)) & np.uint64(_MASK)
-    highest = size >> np.uint64(2 * BITS)
-    return tuple((d.astype(np.int64) * signs).astype(np.int32) for d in (*digits, highest))
+    digits = magnitudes & np.uint64(_MASK), (magnitudes >> np.uint64(BITS)) & np.uint64(_MASK)
+    top_digit = magnitudes >> np.uint64(2 * BITS)
+    return tuple((d.astype(np.int64) * signs).astype(np.int32) for d in (*digits, top_digit))
 
 
 def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.int32], ...]:
@@ -181,11 +192,11 @@ class SignedDigits:
 def resolve_carries(columns: Sequence[Ints]) -> SignedDigits:
     """Normalizes signed digit sums (each below 2**62) to sign-magnitude form."""
     digits, carry = _propagate_carries(columns)
-    negative = carry < 0
-    if negative.any():
-        signs = np.where(negative, -1, 1)
+    is_negative = carry < 0
+    if is_negative.any():
+        signs = np.where(is_negative, -1, 1)
         digits, _ = _propagate_carries([*(digits * signs), carry * signs])
-    return SignedDigits(digits, negative)
+    return SignedDigits(digits, is_negative)
 
 
 def _propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
@@ -228,29 +239,29 @@ def _leading_digits(digits: Ints) -> tuple[Ints, Ints, Mask]:
     Returns the digits, the position of the lowest one (possibly negative), and whether any
     discarded digit is nonzero.
     """
-    padded = np.concatenate(
+    padded_digits = np.concatenate(
         [np.zeros((_SIGNIFICANT_DIGITS, digits.shape[1]), dtype=np.int64), digits]
     )
-    is_set = padded != 0
-    top = len(padded) - 1 - np.argmax(is_set[::-1], axis=0)
-    top = np.maximum(top, _SIGNIFICANT_DIGITS - 1)
-    rows = top - np.arange(_SIGNIFICANT_DIGITS)[:, None]
-    leading = np.take_along_axis(padded, rows, axis=0)
-    below = np.logical_or.accumulate(is_set, axis=0)
-    lowest = rows[-1]
-    has_remainder = (lowest > 0) & np.take_along_axis(
-        below, np.maximum(lowest - 1, 0)[None], axis=0
+    is_nonzero = padded_digits != 0
+    top_index = len(padded_digits) - 1 - np.argmax(is_nonzero[::-1], axis=0)
+    top_index = np.maximum(top_index, _SIGNIFICANT_DIGITS - 1)
+    rows = top_index - np.arange(_SIGNIFICANT_DIGITS)[:, None]
+    leading_digits = np.take_along_axis(padded_digits, rows, axis=0)
+    has_nonzero_below = np.logical_or.accumulate(is_nonzero, axis=0)
+    lowest_index = rows[-1]
+    has_remainder = (lowest_index > 0) & np.take_along_axis(
+        has_nonzero_below, np.maximum(lowest_index - 1, 0)[None], axis=0
     )[0]
-    return leading, lowest - _SIGNIFICANT_DIGITS, has_remainder
+    return leading_digits, lowest_index - _SIGNIFICANT_DIGITS, has_remainder
 
 
 def _divide(digits: Ints, divisor: Ints) -> Mask:
     """Divides in place, highest digit first. Returns whether there is a remainder."""
     remainder = np.zeros(digits.shape[1], dtype=np.int64)
     for i in range(len(digits)):
-        part = (remainder << BITS) | digits[i]
-        digits[i] = part // divisor
-        remainder = part - digits[i] * divisor
+        dividend = (remainder << BITS) | digits[i]
+        digits[i] = dividend // divisor
+        remainder = dividend - digits[i] * divisor
     return np.asarray(remainder != 0)
 
 
@@ -261,21 +272,26 @@ def _round_digits(digits: Ints, exponent: Ints, has_remainder: Mask) -> Floats:
     follows. The digits must hold at least 55 bits, or the entire number.
     """
     size = len(digits)
-    lead = np.argmax(digits != 0, axis=0)
-    padded = np.concatenate([digits, np.zeros((4, digits.shape[1]), dtype=np.int64)])
-    a, b, c, d = np.take_along_axis(padded, lead + np.arange(4)[:, None], axis=0)
-    below = np.logical_or.accumulate((padded != 0)[::-1], axis=0)[::-1]
+    leading_index = np.argmax(digits != 0, axis=0)
+    padded_digits = np.concatenate([digits, np.zeros((4, digits.shape[1]), dtype=np.int64)])
+    a, b, c, d = np.take_along_axis(padded_digits, leading_index + np.arange(4)[:, None], axis=0)
+    has_nonzero_below = np.logical_or.accumulate((padded_digits != 0)[::-1], axis=0)[::-1]
     has_remainder = (
-        has_remainder | np.take_along_axis(below, np.minimum(lead + 4, size + 3)[None], axis=0)[0]
+        has_remainder
+        | np.take_along_axis(
+            has_nonzero_below, np.minimum(leading_index + 4, size + 3)[None], axis=0
+        )[0]
     )
-    upper, lower = (a << BITS) | b, (c << BITS) | d
-    length = np.frexp(upper.astype(np.float64))[1].astype(np.int64)
-    shift = np.minimum(_SAFE_BITS - length, 2 * BITS)
-    cut = 2 * BITS - shift
-    mantissa = (upper << shift) | (lower >> cut)
-    has_remainder |= (lower & ((1 << cut) - 1)) != 0
+    high_bits, low_bits = (a << BITS) | b, (c << BITS) | d
+    bit_length = np.frexp(high_bits.astype(np.float64))[1].astype(np.int64)
+    shift = np.minimum(_SAFE_BITS - bit_length, 2 * BITS)
+    dropped_bits = 2 * BITS - shift
+    mantissa = (high_bits << shift) | (low_bits >> dropped_bits)
+    has_remainder |= (low_bits & ((1 << dropped_bits) - 1)) != 0
     with np.errstate(over="ignore"):  # beyond the range is infinite
-        return _apply_exponent(mantissa | has_remainder, exponent + BITS * (size - 4 - lead) + cut)
+        return _apply_exponent(
+            mantissa | has_remainder, exponent + BITS * (size - 4 - leading_index) + dropped_bits
+        )
 
 
 def _apply_exponent(mantissa: Ints, exponent: Ints) -> Floats:

@@ -29,56 +29,69 @@ _BATCH_SIZE = 4_096
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts distinct values per query. A count above 10,000 is an error."""
     codes, _ = text_codes(values)
-    order, pair = argsort_by_pair(entities, codes)
-    counts = covering.count(_remove_overlaps(intervals.chosen(order), pair))
-    errors = counts > MAX_DISTINCT
-    return AggregateResult(pa.array(counts, mask=errors), errors if errors.any() else None)
+    order, pair_codes = argsort_by_pair(entities, codes)
+    counts = covering.count(_remove_overlaps(intervals.chosen(order), pair_codes))
+    error_mask = counts > MAX_DISTINCT
+    return AggregateResult(
+        pa.array(counts, mask=error_mask), error_mask if error_mask.any() else None
+    )
 
 
-def _remove_overlaps(intervals: Intervals, pair: Ints) -> Intervals:
+def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
     """Truncates intervals so that each (entity, value) pair covers a query at most once.
 
     The intervals must be sorted by pair, then by end.
     """
     # Shifted so that no pairs overlap: the smallest of all later firsts is then of the same pair.
-    shift = pair * (intervals.size + 1)
-    first = intervals.first + shift
-    later = np.minimum.accumulate(first[::-1])[::-1]
+    shift = pair_codes * (intervals.size + 1)
+    starts = intervals.first + shift
+    next_starts = np.minimum.accumulate(starts[::-1])[::-1]
     end = intervals.end.copy()
-    np.minimum(end[:-1], later[1:] - shift[:-1], out=end[:-1])
+    np.minimum(end[:-1], next_starts[1:] - shift[:-1], out=end[:-1])
     return Intervals(intervals.first, np.maximum(intervals.first, end), intervals.size)
 
 
 def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Estimates the distinct count per query from HyperLogLog registers."""
-    unique = values.unique()
+    unique_values = values.unique()
     register_ranks = np.array(
-        [register_and_rank(v) for v in to_plain_list(unique, float_or_none(unique))] or [(0, 0)]
+        [register_and_rank(v) for v in to_plain_list(unique_values, float_or_none(unique_values))]
+        or [(0, 0)]
     )
     codes = values.dictionary_encode().indices.to_numpy(zero_copy_only=False)
-    register, rank = register_ranks[codes].T
-    order, pair = argsort_by_pair(entities, register)
+    registers, ranks = register_ranks[codes].T
+    order, pair_codes = argsort_by_pair(entities, registers)
     return AggregateResult(
         pa.array(
-            _estimate_counts(*_find_register_changes(intervals.chosen(order), pair, rank[order]))
+            _estimate_counts(
+                *_find_register_changes(intervals.chosen(order), pair_codes, ranks[order])
+            )
         )
     )
 
 
-def _find_register_changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
+def _find_register_changes(
+    intervals: Intervals, pair_codes: Ints, ranks: Ints
+) -> tuple[Ints, Ints, int]:
     """Finds the queries at which HyperLogLog registers reach or drop below each rank.
 
     Positions are encoded as query · RANKS + rank, and sorted. Each rank is half as likely as the
     previous one, so the total work is twice the number of events.
     """
     starts, stops = [np.zeros(0, dtype=np.int64)], [np.zeros(0, dtype=np.int64)]
-    for min_rank in range(1, int(rank.max(initial=0)) + 1):
-        indices = np.flatnonzero(rank >= min_rank)
-        intervals, pair, rank = intervals.chosen(indices), pair[indices], rank[indices]
-        disjoint = _remove_overlaps(intervals, pair)
-        disjoint = disjoint.chosen(disjoint.first < disjoint.end)
-        starts.append(disjoint.first * RANKS + min_rank)
-        stops.append(disjoint.end * RANKS + min_rank)
+    for min_rank in range(1, int(ranks.max(initial=0)) + 1):
+        indices = np.flatnonzero(ranks >= min_rank)
+        intervals, pair_codes, ranks = (
+            intervals.chosen(indices),
+            pair_codes[indices],
+            ranks[indices],
+        )
+        disjoint_intervals = _remove_overlaps(intervals, pair_codes)
+        disjoint_intervals = disjoint_intervals.chosen(
+            disjoint_intervals.first < disjoint_intervals.end
+        )
+        starts.append(disjoint_intervals.first * RANKS + min_rank)
+        stops.append(disjoint_intervals.end * RANKS + min_rank)
     return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops)), intervals.size
 
 
@@ -100,24 +113,25 @@ def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
 
 def _count_changes(changes: Ints, start: int, end: int) -> Ints:
     """Counts register changes for queries in ``[start, end)``; the shape is (queries, RANKS)."""
-    first, last = np.searchsorted(changes, [start * RANKS, end * RANKS])
-    cells = changes[first:last] - start * RANKS
+    start_index, end_index = np.searchsorted(changes, [start * RANKS, end * RANKS])
+    cells = changes[start_index:end_index] - start * RANKS
     return np.bincount(cells, minlength=(end - start) * RANKS).reshape(-1, RANKS)
 
 
 def text_codes(values: pa.Array) -> tuple[Ints, pa.Array]:
     """Dictionary-encodes values as strings. Returns the codes and the sorted dictionary."""
-    unique = values.unique()
+    unique_values = values.unique()
     strings = [
-        value_text(None if v != v else v) for v in to_plain_list(unique, float_or_none(unique))
+        value_text(None if v != v else v)
+        for v in to_plain_list(unique_values, float_or_none(unique_values))
     ]
-    ordered = sorted(set(strings))
-    code_by_string = {text: i for i, text in enumerate(ordered)}
-    codes = values.dictionary_encode()
-    by_code = np.array([code_by_string[t] for t in strings] or [0], dtype=np.int64)
+    sorted_strings = sorted(set(strings))
+    code_by_string = {text: i for i, text in enumerate(sorted_strings)}
+    dictionary_array = values.dictionary_encode()
+    code_by_index = np.array([code_by_string[t] for t in strings] or [0], dtype=np.int64)
     # unique() and dictionary_encode() give values in the same order, that of first appearance.
-    numbers = codes.indices.to_numpy(zero_copy_only=False)
-    return by_code[numbers], pa.array(ordered, pa.string())
+    indexes = dictionary_array.indices.to_numpy(zero_copy_only=False)
+    return code_by_index[indexes], pa.array(sorted_strings, pa.string())
 
 
 def float_or_none(values: pa.Array) -> str:

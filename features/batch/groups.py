@@ -47,41 +47,47 @@ class GroupRows:
 
 
 def expand(
-    intervals: Intervals, groups: Ints, entities: Ints, inner: GroupAggregator | None
+    intervals: Intervals, groups: Ints, entities: Ints, aggregate_group: GroupAggregator | None
 ) -> Iterator[GroupRows]:
     """Yields batches of rows, with one row per (query, group) pair that has events.
 
     ``groups`` and ``entities`` hold one code per event.
     """
     # Sorted by group, then in the order of events, as Intervals requires.
-    order, pair = argsort_by_pair(entities, groups)
+    order, pair_codes = argsort_by_pair(entities, groups)
     intervals, groups = intervals.chosen(order), groups[order]
-    for first, end in _batch_ranges(intervals, pair):
-        if end - first == intervals.size:
-            yield _expand_batch(intervals, groups, pair, order, inner)
+    for start, end in _batch_ranges(intervals, pair_codes):
+        if end - start == intervals.size:
+            yield _expand_batch(intervals, groups, pair_codes, order, aggregate_group)
             return
-        overlapping = np.flatnonzero((intervals.first < end) & (intervals.end > first))
-        part = Intervals(
-            np.maximum(intervals.first[overlapping], first) - first,
-            np.minimum(intervals.end[overlapping], end) - first,
-            end - first,
+        overlapping_events = np.flatnonzero((intervals.first < end) & (intervals.end > start))
+        batch_intervals = Intervals(
+            np.maximum(intervals.first[overlapping_events], start) - start,
+            np.minimum(intervals.end[overlapping_events], end) - start,
+            end - start,
         )
-        yield _expand_batch(part, groups[overlapping], pair[overlapping], order[overlapping], inner)
+        yield _expand_batch(
+            batch_intervals,
+            groups[overlapping_events],
+            pair_codes[overlapping_events],
+            order[overlapping_events],
+            aggregate_group,
+        )
 
 
-def _batch_ranges(intervals: Intervals, pair: Ints) -> Iterator[tuple[int, int]]:
+def _batch_ranges(intervals: Intervals, pair_codes: Ints) -> Iterator[tuple[int, int]]:
     """Yields query ranges ``[first, end)`` that are small enough to expand in one batch."""
-    low, high = _query_ranges(intervals, run_starts(pair))
-    max_pairs = max(_CELLS, len(pair))  # at least the groups of one query
+    low, high = _query_ranges(intervals, run_starts(pair_codes))
+    max_pairs = max(_CELLS, len(pair_codes))  # at least the groups of one query
     if int((high - low).sum()) <= max_pairs:
         yield 0, intervals.size
         return
-    cells = np.cumsum(covering.count(Intervals(low, high, intervals.size)))
-    first, before = 0, 0
-    while first < intervals.size:
-        end = int(np.searchsorted(cells, before + max_pairs, side="right"))
-        yield first, end
-        first, before = end, int(cells[end - 1])
+    cumulative_pairs = np.cumsum(covering.count(Intervals(low, high, intervals.size)))
+    start, preceding_pairs = 0, 0
+    while start < intervals.size:
+        end = int(np.searchsorted(cumulative_pairs, preceding_pairs + max_pairs, side="right"))
+        yield start, end
+        start, preceding_pairs = end, int(cumulative_pairs[end - 1])
 
 
 def _query_ranges(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
@@ -93,38 +99,50 @@ def _query_ranges(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
 
 
 def _expand_batch(
-    intervals: Intervals, groups: Ints, pair: Ints, events: Ints, inner: GroupAggregator | None
+    intervals: Intervals,
+    groups: Ints,
+    pair_codes: Ints,
+    events: Ints,
+    aggregate_group: GroupAggregator | None,
 ) -> GroupRows:
     """Builds the (query, group) rows for one batch. The events must be sorted by group."""
-    starts = run_starts(pair)
+    starts = run_starts(pair_codes)
     low, high = _query_ranges(intervals, starts)
     lengths = high - low
     ends = np.cumsum(lengths)
-    shift = ends - lengths - low
-    by_event = np.repeat(shift, np.diff(starts, append=len(pair)))
+    group_shifts = ends - lengths - low
+    event_shifts = np.repeat(group_shifts, np.diff(starts, append=len(pair_codes)))
     size = int(lengths.sum())
-    shifted = Intervals(intervals.first + by_event, intervals.end + by_event, size)
-    counts = covering.count(shifted)
-    result = None if inner is None else inner(shifted, events)
-    query = np.arange(size) - np.repeat(shift, lengths)
-    group = np.repeat(groups[starts], lengths)
+    shifted_intervals = Intervals(
+        intervals.first + event_shifts, intervals.end + event_shifts, size
+    )
+    counts = covering.count(shifted_intervals)
+    result = None if aggregate_group is None else aggregate_group(shifted_intervals, events)
+    query_indexes = np.arange(size) - np.repeat(group_shifts, lengths)
+    group_codes = np.repeat(groups[starts], lengths)
     rows = np.flatnonzero(counts > 0)
-    rows = rows[argsort_by_code_and_time(query[rows], group[rows])]
+    rows = rows[argsort_by_code_and_time(query_indexes[rows], group_codes[rows])]
     values = None if result is None else result.values.take(pa.array(rows))
     errors = None if result is None or result.errors is None else result.errors[rows]
-    return GroupRows(intervals.size, query[rows], group[rows], counts[rows], values, errors)
+    return GroupRows(
+        intervals.size, query_indexes[rows], group_codes[rows], counts[rows], values, errors
+    )
 
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 
 
 def aggregate_by_group(
-    intervals: Intervals, groups: pa.Array, entities: Ints, inner: GroupAggregator, is_count: bool
+    intervals: Intervals,
+    groups: pa.Array,
+    entities: Ints,
+    aggregate_group: GroupAggregator,
+    is_count: bool,
 ) -> AggregateResult:
     """Returns a map from group to aggregate for each query, omitting null entries."""
     codes, labels = text_codes(groups)
-    parts = expand(intervals, codes, entities, inner)
-    return _concat_results(_build_group_maps(part, labels, is_count) for part in parts)
+    batches = expand(intervals, codes, entities, aggregate_group)
+    return _concat_results(_build_group_maps(batch, labels, is_count) for batch in batches)
 
 
 def _build_group_maps(group_rows: GroupRows, labels: pa.Array, is_count: bool) -> AggregateResult:
@@ -143,7 +161,7 @@ def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> Aggrega
     """Counts each value's occurrences. More than 1,000 distinct values is an error."""
     codes, labels = text_codes(values)
     return _concat_results(
-        _histogram(part, labels) for part in expand(intervals, codes, entities, None)
+        _histogram(batch, labels) for batch in expand(intervals, codes, entities, None)
     )
 
 
@@ -159,10 +177,10 @@ def quantiles(
 ) -> AggregateResult:
     """Returns nearest-rank quantiles as bucket midpoints, or null if a query has no values."""
     buckets = np.array([bucket_of(v) for v in values.to_pylist()], dtype=np.int64)
-    distinct, codes = np.unique(buckets, return_inverse=True)
-    midpoints = np.array([bucket_midpoint(int(b)) for b in distinct], dtype=np.float64)
-    parts = expand(intervals, codes, entities, None)
-    return _concat_results(_quantiles(shares, part, midpoints) for part in parts)
+    distinct_buckets, codes = np.unique(buckets, return_inverse=True)
+    midpoints = np.array([bucket_midpoint(int(b)) for b in distinct_buckets], dtype=np.float64)
+    batches = expand(intervals, codes, entities, None)
+    return _concat_results(_quantiles(shares, batch, midpoints) for batch in batches)
 
 
 def _quantiles(
@@ -183,12 +201,18 @@ def _quantiles(
         )
         for q in fractions
     ]
-    present = np.flatnonzero(totals > 0)
-    flat = np.stack(columns, axis=1)[present].ravel() if len(present) else np.zeros(0)
+    non_empty_queries = np.flatnonzero(totals > 0)
+    flat_values = (
+        np.stack(columns, axis=1)[non_empty_queries].ravel()
+        if len(non_empty_queries)
+        else np.zeros(0)
+    )
     sizes = np.where(totals > 0, len(fractions), 0)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
-    empty = pa.array(totals == 0)
-    return AggregateResult(pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat), mask=empty))
+    is_empty = pa.array(totals == 0)
+    return AggregateResult(
+        pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat_values), mask=is_empty)
+    )
 
 
 def _compute_quantile(
@@ -197,32 +221,39 @@ def _compute_quantile(
     cumulative_counts: Ints,
     preceding_counts: Ints,
     midpoints: Floats,
-    group: Ints,
+    group_codes: Ints,
 ) -> Floats:
     ranks = np.array([nearest_rank(quantile, int(n)) for n in totals], dtype=np.int64)
-    if not len(group):
+    if not len(group_codes):
         return np.zeros(len(totals))
     return midpoints[
-        group[
-            np.minimum(np.searchsorted(cumulative_counts, preceding_counts + ranks), len(group) - 1)
+        group_codes[
+            np.minimum(
+                np.searchsorted(cumulative_counts, preceding_counts + ranks), len(group_codes) - 1
+            )
         ]
     ]
 
 
-def _exceeds_limit(group_rows: GroupRows, bound: int) -> Mask:
-    return np.asarray(np.bincount(group_rows.question, minlength=group_rows.size) > bound)
+def _exceeds_limit(group_rows: GroupRows, limit: int) -> Mask:
+    return np.asarray(np.bincount(group_rows.question, minlength=group_rows.size) > limit)
 
 
 def _as_map(
-    query: Ints, labels: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
+    query_indexes: Ints,
+    labels: pa.Array,
+    group_codes: Ints,
+    items: pa.Array,
+    errors: Mask,
+    is_count: bool,
 ) -> AggregateResult:
     """Builds one Arrow map per query.
 
     Failed queries are null. Empty maps are also null, except for count aggregations.
     """
-    is_valid = ~errors[query] if len(query) else np.zeros(0, dtype=bool)
-    query, keys = query[is_valid], labels.take(pa.array(group[is_valid]))
-    sizes = np.bincount(query, minlength=len(errors))
+    is_valid = ~errors[query_indexes] if len(query_indexes) else np.zeros(0, dtype=bool)
+    query_indexes, keys = query_indexes[is_valid], labels.take(pa.array(group_codes[is_valid]))
+    sizes = np.bincount(query_indexes, minlength=len(errors))
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
     is_null = errors if is_count else errors | (sizes == 0)
     maps = pa.MapArray.from_arrays(

@@ -63,10 +63,12 @@ class EventHistory:
             questions, bounds, times, questions.times, after_equal=inclusive
         )
         # An event counts from the first query with more events before it than its number.
-        first = count_up_to(events_before, len(rows))
+        first_queries = count_up_to(events_before, len(rows))
         if moments.entered is not moments.happened:
-            _delay_late_events(first, codes, times, moments.entered[rows], questions, inclusive)
-        return cls(rows, codes, times, is_tied, first, questions, bounds)
+            _delay_late_events(
+                first_queries, codes, times, moments.entered[rows], questions, inclusive
+            )
+        return cls(rows, codes, times, is_tied, first_queries, questions, bounds)
 
     def covering(self, window: int | None, hop: int | None) -> VisibleEvents:
         """Returns the events visible to at least one query. ``window`` and ``hop`` are in µs."""
@@ -82,8 +84,8 @@ class EventHistory:
         if window is None or hop is None:
             return np.repeat(self.questions.bounds[1:], np.diff(self._bounds))
         starts = window_start(self.questions.times, window, hop)
-        expired = _count_events_before(self.questions, self._bounds, self.times, starts)
-        return count_up_to(expired, len(self.rows))
+        expired_counts = _count_events_before(self.questions, self._bounds, self.times, starts)
+        return count_up_to(expired_counts, len(self.rows))
 
 
 @dataclass(frozen=True)
@@ -116,10 +118,10 @@ class VisibleEvents:
     @cached_property
     def latest_rows(self) -> pa.Array:
         """The row index of each query's latest visible event, or null if it has none."""
-        latest = self.latest
+        latest_indexes = self.latest
         if not len(self.rows):
-            return pa.nulls(len(latest), pa.int64())
-        return pa.array(self.rows[latest], mask=latest < 0)
+            return pa.nulls(len(latest_indexes), pa.int64())
+        return pa.array(self.rows[latest_indexes], mask=latest_indexes < 0)
 
 
 def _sort_events(codes: Ints, times: Ints) -> Ints:
@@ -148,14 +150,23 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> 
 
 
 def _delay_late_events(
-    first: Ints, codes: Ints, times: Ints, visible_at: Ints, queries: SpineQueries, inclusive: bool
+    starts: Ints,
+    codes: Ints,
+    times: Ints,
+    visible_at: Ints,
+    queries: SpineQueries,
+    inclusive: bool,
 ) -> None:
-    """Advances ``first`` in place, so that late events are invisible until they are available."""
-    late = np.flatnonzero(visible_at > times)
-    if len(late):
-        end = queries.bounds[codes[late] + 1]
-        first[late] = search_ranges(
-            queries.times, first[late], end, visible_at[late], after_equal=not inclusive
+    """Advances ``starts`` in place, so that late events are invisible until they are available."""
+    late_indexes = np.flatnonzero(visible_at > times)
+    if len(late_indexes):
+        end = queries.bounds[codes[late_indexes] + 1]
+        starts[late_indexes] = search_ranges(
+            queries.times,
+            starts[late_indexes],
+            end,
+            visible_at[late_indexes],
+            after_equal=not inclusive,
         )
 
 

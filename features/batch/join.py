@@ -24,27 +24,27 @@ def join_in_memory(
     spine: pa.Table,
     time_column: str,
     inclusive: bool = False,
-    bad: BadValues | None = None,
+    bad_values: BadValues | None = None,
 ) -> pa.Table:
     """Returns the spine, in its original order, with a ``view__feature`` column per output.
 
-    ``sources`` maps source names to events. Errors and NaNs are counted in ``bad``. Raises BadInput
-    if a spine column is missing or has the wrong type.
+    ``sources`` maps source names to events. Errors and NaNs are counted in ``bad_values``. Raises
+    BadInput if a spine column is missing or has the wrong type.
     """
-    declared = {view.view.source.name: view.view.source for view in plan.views}
-    events = {name: valid_events(sources[name], source) for name, source in declared.items()}
-    stored = {}
+    sources_by_name = {view.view.source.name: view.view.source for view in plan.views}
+    events = {name: valid_events(sources[name], source) for name, source in sources_by_name.items()}
+    stored_features = {}
     for view in plan.views:
         keys = key_table(view, spine, time_column, plan.lag)
         rows = events[view.view.source.name]
-        known_from = micros(rows.column(view.view.source.available_at))
+        available_times = micros(rows.column(view.view.source.available_at))
         features = features_as_of(
-            view, rows, keys, inclusive=inclusive, lag=plan.lag, known_from=known_from
+            view, rows, keys, inclusive=inclusive, lag=plan.lag, known_from=available_times
         )
-        if bad is not None:
-            bad.count(view.role, features)
-        stored[view.role] = stored_table(plan, view, features)
-    return assemble(plan, spine, time_column, stored, bad)
+        if bad_values is not None:
+            bad_values.count(view.role, features)
+        stored_features[view.role] = stored_table(plan, view, features)
+    return assemble(plan, spine, time_column, stored_features, bad_values)
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
@@ -85,13 +85,13 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
 def stored_table(plan: ServicePlan, view: ViewPlan, features: AsOf) -> pa.Table:
     """Returns a view's features, plus error masks for the features that request views read."""
     rows = len(next(iter(features.columns.values())))
-    referenced = {
+    referenced_names = {
         name for request in plan.requests for _, e in request.derived for name in e.names()
     }
     error_masks = {
         f"{_ERROR}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
         for name in view.features
-        if f"@{view.role}:{name}" in referenced
+        if f"@{view.role}:{name}" in referenced_names
     }
     return pa.table({**features.columns, **error_masks})
 
@@ -117,14 +117,14 @@ def assemble(
                 errors[f"{role}:{name.removeprefix(_ERROR)}"] = mask
             else:
                 features[f"@{role}:{name}"] = values
-    q = spine_column(spine, time_column, "time")
+    query_times = spine_column(spine, time_column, "time")
     for request in plan.requests:
         fields = request.view.request.items()
         columns = {name: spine_column(spine, name, dtype) for name, dtype in fields}
         columns |= {name: features[name] for name in request.schema if name in features}
         request_errors = dict(errors)
         for name, expr in request.derived:
-            values, mask = derive(expr, request.schema, columns, request_errors, q)
+            values, mask = derive(expr, request.schema, columns, request_errors, query_times)
             if mask is not None:
                 request_errors[name] = errors[f"{request.view.name}:{name}"] = mask
             columns[f"@{name}"] = features[f"@{request.view.name}:{name}"] = values

@@ -72,11 +72,11 @@ def features_as_of(
         columns[slot.name] = queries.spread(result.values.cast(dtype), rows)
         if result.errors is not None:
             errors[slot.name] = queries.spread_mask(result.errors, rows)
-    q = times if lag == 0 else pc.add(times, pa.scalar(lag, pa.duration("us")))
+    query_times = times if lag == 0 else pc.add(times, pa.scalar(lag, pa.duration("us")))
     has_query = queries.spread_mask(np.ones(queries.size, dtype=bool), rows)
     for name, expr in plan.derived:
         inputs = {f"@{feature}": column for feature, column in columns.items()}
-        values, error_mask = derive(expr, plan.schema, inputs, errors, q)
+        values, error_mask = derive(expr, plan.schema, inputs, errors, query_times)
         columns[name] = pc.if_else(pa.array(has_query), values, pa.scalar(None, values.type))
         if error_mask is not None:
             errors[name] = error_mask & has_query
@@ -89,14 +89,14 @@ def derive(
     schema: Mapping[str, DType],
     columns: Mapping[str, pa.Array],
     errors: Mapping[str, Mask],
-    q: pa.Array,
+    query_times: pa.Array,
 ) -> tuple[pa.Array, Mask | None]:
     """Computes a derived feature and its error mask.
 
     A row is an error if the expression fails or one of its inputs is an error. ``errors`` maps
     input features to their masks. Error values are null.
     """
-    result = compile_columns(expr, schema)(columns, q)
+    result = compile_columns(expr, schema)(columns, query_times)
     masks = [errors[name] for name in read_features(expr) if name in errors]
     if result.errors is not None:
         masks.append(result.errors)
@@ -109,7 +109,7 @@ def derive(
 def _prepare_join(
     plan: ViewPlan,
     events: pa.Table,
-    known_from: Ints,
+    visible_from: Ints,
     spine: pa.Table,
     times: pa.Array,
     inclusive: bool,
@@ -118,26 +118,26 @@ def _prepare_join(
     source = plan.view.source
     keys = typed_columns(events, source, plan.view.entity.keys)
     spine_keys = [spine.column(name).combine_chunks() for name in plan.key_columns]
-    spine_codes, event_codes, entities = entity_codes(spine_keys, list(keys.values()))
-    valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
-    queries = SpineQueries(spine_codes, numbers_of(times), valid, entities)
+    spine_codes, event_codes, entity_count = entity_codes(spine_keys, list(keys.values()))
+    is_valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
+    queries = SpineQueries(spine_codes, numbers_of(times), is_valid, entity_count)
     if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
         # Most events are of entities that the spine does not have: drop them before computing.
         rows = np.flatnonzero(event_codes >= 0)
         events = events.take(pa.array(rows))
-        event_codes, known_from = event_codes[rows], known_from[rows]
-    timings = _event_timings(source, events, known_from)
+        event_codes, visible_from = event_codes[rows], visible_from[rows]
+    timings = _event_timings(source, events, visible_from)
     return queries, events, EventHistory.of(event_codes, timings, queries, inclusive=inclusive)
 
 
-def _event_timings(source: Source, events: pa.Table, known_from: Ints) -> EventTimings:
+def _event_timings(source: Source, events: pa.Table, visible_from: Ints) -> EventTimings:
     sequence = None
     if source.sequence is not None:
         sequence = typed_columns(events, source, [source.sequence])[source.sequence]
     event_times = micros(events.column(source.event_time))
     available_at = micros(events.column(source.available_at))
-    has_delays = (known_from > event_times).any()
-    visible_at = np.maximum(event_times, known_from) if has_delays else event_times
+    has_delays = (visible_from > event_times).any()
+    visible_at = np.maximum(event_times, visible_from) if has_delays else event_times
     return EventTimings(event_times, available_at, visible_at, sequence)
 
 
@@ -146,9 +146,9 @@ def _compute_aggregations(
 ) -> Iterator[tuple[CompiledAggregation, AggregateResult]]:
     """Yields each aggregation's results, reusing work for the same expression and window."""
     columns = typed_columns(events, algebra.source, algebra.columns)
-    for windows in _group_by_expression(algebra.slots):
-        inputs = windows[0][0].take(columns, events.num_rows)
-        for slots in windows:
+    for slots_by_window in _group_by_expression(algebra.slots):
+        inputs = slots_by_window[0][0].take(columns, events.num_rows)
+        for slots in slots_by_window:
             window, hop = slots[0].window, slots[0].hop
             ttl = algebra.view.ttl if window is None else None
             series = WindowSeries(window, hop, inputs, history, ttl)

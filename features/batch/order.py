@@ -25,23 +25,25 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     size = len(codes)
     if not size:
         return np.zeros(0, dtype=np.int64)
-    low, high = int(times.min()), int(times.max())
-    span = high - low + 1
+    min_time, max_time = int(times.min()), int(times.max())
+    span = max_time - min_time + 1
     keys = (int(codes.max()) + 1) * span
     if keys >= 1 << _KEY_BITS:
         return np.lexsort((times, codes))
     row_bits = size.bit_length()
     dropped_bits = max(0, keys.bit_length() + row_bits - _KEY_BITS)
-    packed = np.empty(size, dtype=np.int64)
+    packed_keys = np.empty(size, dtype=np.int64)
     for block in blocks(size):
-        key = codes[block] * span + (times[block] - low)
-        packed[block] = ((key >> dropped_bits) << row_bits) | np.arange(block.start, block.stop)
-    packed.sort(kind="stable")  # much faster if runs are sorted, as in the files of a table
-    is_tied = _find_ties(packed, row_bits) if dropped_bits else None
-    packed &= (1 << row_bits) - 1
+        key = codes[block] * span + (times[block] - min_time)
+        packed_keys[block] = ((key >> dropped_bits) << row_bits) | np.arange(
+            block.start, block.stop
+        )
+    packed_keys.sort(kind="stable")  # much faster if runs are sorted, as in the files of a table
+    is_tied = _find_ties(packed_keys, row_bits) if dropped_bits else None
+    packed_keys &= (1 << row_bits) - 1
     if is_tied is not None:
-        resort_runs(packed, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
-    return packed
+        resort_runs(packed_keys, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
+    return packed_keys
 
 
 def argsort_by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:
@@ -65,12 +67,12 @@ def _change_mask(*columns: Ints) -> Mask:
     return changes
 
 
-def _find_ties(packed: Ints, row_bits: int) -> Mask:
+def _find_ties(packed_keys: Ints, row_bits: int) -> Mask:
     """Returns a mask of adjacent row pairs with equal keys."""
-    is_tied = np.empty(len(packed) - 1, dtype=bool)
+    is_tied = np.empty(len(packed_keys) - 1, dtype=bool)
     for block in blocks(len(is_tied)):
-        after = packed[block.start + 1 : block.stop + 1]
-        is_tied[block] = (packed[block] ^ after) >> row_bits == 0
+        next_keys = packed_keys[block.start + 1 : block.stop + 1]
+        is_tied[block] = (packed_keys[block] ^ next_keys) >> row_bits == 0
     return is_tied
 
 
@@ -79,19 +81,21 @@ def blocks(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
     return (slice(i, min(i + max_rows, size)) for i in range(0, size, max_rows))
 
 
-def resort_runs(order: Ints, is_tied: Mask, keys: Callable[[Ints], Sequence[Ints | Mask]]) -> None:
+def resort_runs(
+    order: Ints, is_tied: Mask, get_sort_keys: Callable[[Ints], Sequence[Ints | Mask]]
+) -> None:
     """Sorts runs of tied rows in place. ``is_tied`` marks rows tied with the previous row.
 
-    ``keys`` returns the keys of some rows, the least significant first as in ``lexsort``. Rows with
-    equal keys keep their order.
+    ``get_sort_keys`` returns the keys of some rows, the least significant first as in ``lexsort``.
+    Rows with equal keys keep their order.
     """
-    member = np.zeros(len(order), dtype=bool)
-    member[1:] = is_tied
-    member[:-1] |= is_tied
-    positions = np.flatnonzero(member)
+    is_in_run = np.zeros(len(order), dtype=bool)
+    is_in_run[1:] = is_tied
+    is_in_run[:-1] |= is_tied
+    positions = np.flatnonzero(is_in_run)
     if len(positions):
-        starts = np.ones(len(order), dtype=bool)
-        starts[1:] = ~is_tied
-        run = np.cumsum(starts[positions])
+        is_run_start = np.ones(len(order), dtype=bool)
+        is_run_start[1:] = ~is_tied
+        run_ids = np.cumsum(is_run_start[positions])
         rows = order[positions]
-        order[positions] = rows[np.lexsort((*keys(rows), run))]
+        order[positions] = rows[np.lexsort((*get_sort_keys(rows), run_ids))]

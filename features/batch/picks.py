@@ -21,10 +21,12 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
     """Returns the minimum or maximum per query. Values must not be null; NaN propagates."""
     is_float = pa.types.is_floating(values.type)
     if is_float and (is_nan := np.isnan(values.to_numpy(zero_copy_only=False))).any():
-        others = extreme(kind, intervals.chosen(~is_nan), values.filter(pa.array(~is_nan)))
+        result_without_nans = extreme(
+            kind, intervals.chosen(~is_nan), values.filter(pa.array(~is_nan))
+        )
         has_nan = covering.count(intervals.chosen(is_nan)) > 0
         nan = pa.scalar(float("nan"), values.type)
-        return AggregateResult(pc.if_else(pa.array(has_nan), nan, others.values))
+        return AggregateResult(pc.if_else(pa.array(has_nan), nan, result_without_nans.values))
     dictionary = None
     if pa.types.is_string(values.type):
         dictionary = values.unique()
@@ -32,10 +34,10 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
     keys = numbers_or_ranks(values, dictionary)
     is_covered = covering.count(intervals) > 0
     if kind == "min":
-        best = ~covering.max_keys(intervals, ~keys)
+        extreme_keys = ~covering.max_keys(intervals, ~keys)
     else:
-        best = covering.max_keys(intervals, keys)
-    return AggregateResult(_decode_keys(best, is_covered, dictionary, values.type))
+        extreme_keys = covering.max_keys(intervals, keys)
+    return AggregateResult(_decode_keys(extreme_keys, is_covered, dictionary, values.type))
 
 
 def _flip_negative_bits(bits: Ints) -> Ints:
@@ -44,16 +46,16 @@ def _flip_negative_bits(bits: Ints) -> Ints:
 
 
 def _decode_keys(
-    keys: Ints, is_covered: Mask, dictionary: pa.Array | None, kind: pa.DataType
+    keys: Ints, is_covered: Mask, dictionary: pa.Array | None, arrow_type: pa.DataType
 ) -> pa.Array:
     if dictionary is not None:
         return dictionary.take(pa.array(np.where(is_covered, keys, 0), mask=~is_covered))
     numbers: npt.NDArray[Any] = np.where(is_covered, keys, 0)
-    if pa.types.is_floating(kind):
+    if pa.types.is_floating(arrow_type):
         return pa.array(_flip_negative_bits(numbers).view(np.float64), mask=~is_covered)
-    if pa.types.is_boolean(kind):
+    if pa.types.is_boolean(arrow_type):
         return pa.array(numbers.astype(bool), mask=~is_covered)
-    return pa.array(numbers, mask=~is_covered).cast(kind)
+    return pa.array(numbers, mask=~is_covered).cast(arrow_type)
 
 
 def values_at(rows: pa.Array, values: pa.Array) -> pa.Array:
@@ -86,13 +88,13 @@ def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
 
 def top(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
     """Returns the top ``k`` values in descending order, with duplicates. NaN ranks lowest."""
-    by_rank = np.argsort(value_ranks(values), kind="stable")
-    ranks = np.empty(len(by_rank), dtype=np.int64)
-    ranks[by_rank] = np.arange(len(by_rank))
-    best = covering.top_ranks(intervals, ranks, k)
-    if not len(by_rank):
-        return AggregateResult(as_lists(best, values))
-    return AggregateResult(as_lists(np.where(best < 0, -1, by_rank[best]), values))
+    sort_order = np.argsort(value_ranks(values), kind="stable")
+    ranks = np.empty(len(sort_order), dtype=np.int64)
+    ranks[sort_order] = np.arange(len(sort_order))
+    top_ranks = covering.top_ranks(intervals, ranks, k)
+    if not len(sort_order):
+        return AggregateResult(as_lists(top_ranks, values))
+    return AggregateResult(as_lists(np.where(top_ranks < 0, -1, sort_order[top_ranks]), values))
 
 
 def value_ranks(values: pa.Array) -> Ints:
@@ -124,10 +126,10 @@ def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> In
     return numbers_of(values)
 
 
-def as_lists(events: Ints, values: pa.Array) -> pa.Array:
+def as_lists(event_indexes: Ints, values: pa.Array) -> pa.Array:
     """Gathers one list of values per query from −1-padded event indices. Empty lists are null."""
-    is_present = events >= 0
+    is_present = event_indexes >= 0
     sizes = is_present.sum(axis=1)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
-    flat = values_at(pa.array(events[is_present]), values)
-    return pa.ListArray.from_arrays(pa.array(offsets), flat, mask=pa.array(sizes == 0))
+    flat_values = values_at(pa.array(event_indexes[is_present]), values)
+    return pa.ListArray.from_arrays(pa.array(offsets), flat_values, mask=pa.array(sizes == 0))

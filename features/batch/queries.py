@@ -64,33 +64,33 @@ class SpineQueries:
     for a null key.
     """
 
-    def __init__(self, codes: Ints, times: Ints, valid: Mask, entities: int) -> None:
-        rows = np.flatnonzero(valid & (codes >= 0))
+    def __init__(self, codes: Ints, times: Ints, is_valid: Mask, entity_count: int) -> None:
+        rows = np.flatnonzero(is_valid & (codes >= 0))
         self.rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
         self.codes = codes[self.rows]
         self.times = times[self.rows]
         self.size = len(self.rows)
-        self.bounds = bounds_of(self.codes, entities)
+        self.bounds = bounds_of(self.codes, entity_count)
         self._query_index: pa.Array | None = None
 
-    def spread(self, values: pa.Array, rows: int) -> pa.Array:
+    def spread(self, values: pa.Array, row_count: int) -> pa.Array:
         """Scatters per-query values to spine rows. Rows without a query are null."""
         if self._query_index is None:
-            indices = np.full(rows, -1, dtype=np.int64)
+            indices = np.full(row_count, -1, dtype=np.int64)
             indices[self.rows] = np.arange(self.size)
             self._query_index = pa.array(indices, mask=indices < 0)
         return values.take(self._query_index)
 
-    def spread_mask(self, mask: Mask, rows: int) -> Mask:
+    def spread_mask(self, mask: Mask, row_count: int) -> Mask:
         """Scatters a per-query mask to spine rows. Rows without a query are false."""
-        spread = np.zeros(rows, dtype=bool)
-        spread[self.rows] = mask
-        return spread
+        spine_mask = np.zeros(row_count, dtype=bool)
+        spine_mask[self.rows] = mask
+        return spine_mask
 
 
-def bounds_of(codes: Ints, entities: int) -> Ints:
+def bounds_of(codes: Ints, entity_count: int) -> Ints:
     """Returns each entity's start index in the sorted codes, followed by the total length."""
-    return np.searchsorted(codes, np.arange(entities + 1))
+    return np.searchsorted(codes, np.arange(entity_count + 1))
 
 
 def search_ranges(
@@ -100,13 +100,15 @@ def search_ranges(
 
     Returns the insertion point before equal times, or after them with ``after_equal``.
     """
-    before: Callable[..., Any] = np.less_equal if after_equal else np.less
+    is_before: Callable[..., Any] = np.less_equal if after_equal else np.less
     positions = low.copy()
-    longest = int((high - low).max()) if len(low) else 0
-    for step in (1 << bit for bit in reversed(range(longest.bit_length()))):
-        last = positions + (step - 1)
-        is_passed = (last < high) & before(times.take(last, mode="clip"), targets)
-        positions += is_passed * step  # a masked addition takes several times as long
+    max_length = int((high - low).max()) if len(low) else 0
+    for step in (1 << bit for bit in reversed(range(max_length.bit_length()))):
+        probe_indexes = positions + (step - 1)
+        should_advance = (probe_indexes < high) & is_before(
+            times.take(probe_indexes, mode="clip"), targets
+        )
+        positions += should_advance * step  # a masked addition takes several times as long
     return positions
 
 
@@ -118,28 +120,32 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
     """
     spine_codes, event_codes, size = _factorize(spine[0], events[0])
     for left, right in zip(spine[1:], events[1:], strict=True):
-        a, b, cardinality = _factorize(left, right)
+        left_codes, right_codes, cardinality = _factorize(left, right)
         spine_codes, event_codes = (
-            _combine_codes(spine_codes, a, cardinality),
-            _combine_codes(event_codes, b, cardinality),
+            _combine_codes(spine_codes, left_codes, cardinality),
+            _combine_codes(event_codes, right_codes, cardinality),
         )
-        distinct = np.unique(spine_codes[spine_codes >= 0])
+        distinct_codes = np.unique(spine_codes[spine_codes >= 0])
         spine_codes, event_codes = (
-            _renumber(spine_codes, distinct),
-            _renumber(event_codes, distinct),
+            _renumber(spine_codes, distinct_codes),
+            _renumber(event_codes, distinct_codes),
         )
-        size = len(distinct)
+        size = len(distinct_codes)
     return spine_codes, event_codes, size
 
 
 def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
-    distinct = left.unique().drop_null()
-    distinct = distinct.take(pc.sort_indices(distinct))
-    return _look_up_codes(left, distinct), _look_up_codes(right, distinct), len(distinct)
+    distinct_values = left.unique().drop_null()
+    distinct_values = distinct_values.take(pc.sort_indices(distinct_values))
+    return (
+        _look_up_codes(left, distinct_values),
+        _look_up_codes(right, distinct_values),
+        len(distinct_values),
+    )
 
 
-def _look_up_codes(column: pa.Array, distinct: pa.Array) -> Ints:
-    codes = pc.fill_null(pc.index_in(column, value_set=distinct, skip_nulls=True), -1)
+def _look_up_codes(column: pa.Array, distinct_values: pa.Array) -> Ints:
+    codes = pc.fill_null(pc.index_in(column, value_set=distinct_values, skip_nulls=True), -1)
     return np.asarray(codes.to_numpy(zero_copy_only=False), dtype=np.int64)
 
 
@@ -147,11 +153,11 @@ def _combine_codes(left: Ints, right: Ints, size: int) -> Ints:
     return np.where((left < 0) | (right < 0), -1, left * size + right)
 
 
-def _renumber(codes: Ints, distinct: Ints) -> Ints:
-    if not len(distinct):
+def _renumber(codes: Ints, distinct_codes: Ints) -> Ints:
+    if not len(distinct_codes):
         return np.full(len(codes), -1, dtype=np.int64)
-    indices = np.minimum(np.searchsorted(distinct, codes), len(distinct) - 1)
-    return np.where((codes >= 0) & (distinct[indices] == codes), indices, -1)
+    indices = np.minimum(np.searchsorted(distinct_codes, codes), len(distinct_codes) - 1)
+    return np.where((codes >= 0) & (distinct_codes[indices] == codes), indices, -1)
 
 
 def numbers_of(array: Any) -> Ints:

@@ -42,8 +42,8 @@ class WindowSeries:
 
     def answer(self, slot: CompiledAggregation) -> AggregateResult:
         """Computes an aggregation for every query. Expired and failed values are null."""
-        grouped = self._inputs.groups is not None
-        result = self._aggregate_by_group(slot) if grouped else self._aggregate(slot.spec)
+        is_grouped = self._inputs.groups is not None
+        result = self._aggregate_by_group(slot) if is_grouped else self._aggregate(slot.spec)
         return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
 
     def _aggregate(self, spec: Aggregation) -> AggregateResult:
@@ -62,15 +62,15 @@ class WindowSeries:
             has_group = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
             visible_events, names = visible_events.chosen(has_group), names.drop_null()
 
-        def inner(group_intervals: Intervals, events: Ints) -> AggregateResult:
+        def aggregate_group(group_intervals: Intervals, events: Ints) -> AggregateResult:
             if self._inputs.values is None:
                 return count_events(group_intervals)
-            covered = visible_events.chosen(events).over(group_intervals)
-            return _KINDS[slot.spec.kind](slot.spec, self._with_values(covered))
+            group_events = visible_events.chosen(events).over(group_intervals)
+            return _KINDS[slot.spec.kind](slot.spec, self._with_values(group_events))
 
         entities = self._history.codes[visible_events.events]
         return groups.aggregate_by_group(
-            visible_events.intervals, names, entities, inner, slot.is_count
+            visible_events.intervals, names, entities, aggregate_group, slot.is_count
         )
 
     @cached_property
@@ -79,49 +79,55 @@ class WindowSeries:
 
     def _with_values(self, visible_events: VisibleEvents) -> EventValues:
         assert self._inputs.values is not None
-        non_null = self._drop_nulls(visible_events)
-        signs = _select_signs(self._inputs.signs, non_null)
-        return EventValues(non_null, self._history, self._inputs.values, signs)
+        non_null_events = self._drop_nulls(visible_events)
+        signs = _select_signs(self._inputs.signs, non_null_events)
+        return EventValues(non_null_events, self._history, self._inputs.values, signs)
 
     def _drop_nulls(self, visible_events: VisibleEvents) -> VisibleEvents:
         """Filters out events whose value is null."""
         values = self._inputs.values
         if values is None or not values.null_count:
             return visible_events
-        valid = np.asarray(values.is_valid().to_numpy(zero_copy_only=False))
-        return visible_events.chosen(valid[visible_events.rows])
+        is_valid = np.asarray(values.is_valid().to_numpy(zero_copy_only=False))
+        return visible_events.chosen(is_valid[visible_events.rows])
 
     @cached_property
     def _failed_events(self) -> VisibleEvents | None:
         """The events whose value could not be computed."""
-        failed = self._inputs.failed
-        return None if failed is None else self._events.chosen(failed[self._events.rows])
+        failure_mask = self._inputs.failed
+        return (
+            None if failure_mask is None else self._events.chosen(failure_mask[self._events.rows])
+        )
 
     @cached_property
     def _error_mask(self) -> Mask | None:
         if self._failed_events is None or not len(self._failed_events.intervals.first):
             return None
-        failed = covering.count(self._failed_events.intervals) > 0
-        return failed if self._expired_mask is None else failed & ~self._expired_mask
+        has_failed_event = covering.count(self._failed_events.intervals) > 0
+        return (
+            has_failed_event
+            if self._expired_mask is None
+            else has_failed_event & ~self._expired_mask
+        )
 
     @cached_property
     def _expired_mask(self) -> Mask | None:
         """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None
-        newest = self._newest(self._drop_nulls(self._events))
+        newest_indexes = self._newest(self._drop_nulls(self._events))
         if self._failed_events is not None:
-            newest = np.maximum(newest, self._newest(self._failed_events))
+            newest_indexes = np.maximum(newest_indexes, self._newest(self._failed_events))
         if not len(self._history.times):
-            return newest >= 0
-        age = self._history.questions.times - self._history.times[newest]
-        return np.asarray((newest >= 0) & (age > self._ttl))
+            return newest_indexes >= 0
+        age = self._history.questions.times - self._history.times[newest_indexes]
+        return np.asarray((newest_indexes >= 0) & (age > self._ttl))
 
     def _newest(self, visible_events: VisibleEvents) -> Ints:
-        newest = visible_events.latest
+        newest_indexes = visible_events.latest
         if isinstance(visible_events.events, slice) or not len(visible_events.events):
-            return newest
-        return np.where(newest < 0, -1, visible_events.events[newest])
+            return newest_indexes
+        return np.where(newest_indexes < 0, -1, visible_events.events[newest_indexes])
 
 
 class EventValues:
@@ -175,11 +181,11 @@ class EventValues:
     @cached_property
     def _sorted_events(self) -> VisibleEvents:
         """The events in chronological order, with ties broken by value."""
-        tied = self._find_ties()
-        if not tied.any():
+        is_tied = self._find_ties()
+        if not is_tied.any():
             return self._covered
         order = np.arange(len(self._covered.rows))
-        resort_runs(order, tied, self._ranks)
+        resort_runs(order, is_tied, self._ranks)
         return self._covered.chosen(order)
 
     def _find_ties(self) -> Mask:
@@ -187,8 +193,8 @@ class EventValues:
         is_tied = self._history.joined
         if not is_tied.any():
             return np.zeros(max(len(self._covered.rows) - 1, 0), dtype=bool)
-        run = np.cumsum(np.concatenate([[0], ~is_tied]))[self._covered.events]
-        return np.asarray(run[1:] == run[:-1])
+        run_ids = np.cumsum(np.concatenate([[0], ~is_tied]))[self._covered.events]
+        return np.asarray(run_ids[1:] == run_ids[:-1])
 
     def _ranks(self, events: Ints) -> Sequence[Ints]:
         values = self._by_row.take(pa.array(self._covered.rows[events]))

@@ -102,13 +102,13 @@ def _int_sums(runs: EventRuns) -> list[Partial]:
 
 def _float_sums(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
-    finite = np.isfinite(numbers)
-    integers = scale_floats(np.where(finite, numbers, 0.0))
+    is_finite = np.isfinite(numbers)
+    integers = scale_floats(np.where(is_finite, numbers, 0.0))
     return list(
         zip(
             _counts(runs),
             _scaled_sums(runs, integers),
-            _count_non_finite(runs, numbers, finite),
+            _count_non_finite(runs, numbers, is_finite),
             strict=True,
         )
     )
@@ -117,14 +117,14 @@ def _float_sums(runs: EventRuns) -> list[Partial]:
 def _variances(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     if runs.slot.dtype == "float":
-        finite = np.isfinite(numbers)
-        integers = scale_floats(np.where(finite, numbers, 0.0))
+        is_finite = np.isfinite(numbers)
+        integers = scale_floats(np.where(is_finite, numbers, 0.0))
     else:
-        finite = np.ones(len(numbers), dtype=bool)
+        is_finite = np.ones(len(numbers), dtype=bool)
         integers = scale_integers(numbers.astype(np.int64))
     sums, squares = _scaled_sums(runs, integers), _scaled_sums(runs, square_exactly(integers))
-    specials = _count_non_finite(runs, numbers, finite)
-    return list(zip(_counts(runs), sums, squares, specials, strict=True))
+    non_finite_counts = _count_non_finite(runs, numbers, is_finite)
+    return list(zip(_counts(runs), sums, squares, non_finite_counts, strict=True))
 
 
 def _extremes(runs: EventRuns) -> list[Partial]:
@@ -132,8 +132,8 @@ def _extremes(runs: EventRuns) -> list[Partial]:
         return _merge_runs(
             runs, [(value,) for value in _python_values(runs, runs.rows)], runs.starts
         )
-    extreme = np.maximum if runs.slot.spec.kind == "max" else np.minimum
-    extremes = extreme.reduceat(runs.numbers(), runs.starts).tolist()
+    ufunc = np.maximum if runs.slot.spec.kind == "max" else np.minimum
+    extremes = ufunc.reduceat(runs.numbers(), runs.starts).tolist()
     sizes = _counts(runs)
     # As in the algebra: merging makes every NaN the same, but a single value keeps its bits.
     return [
@@ -147,11 +147,11 @@ def _first_last_partials(runs: EventRuns) -> list[Partial]:
     k, times = runs.slot.spec.k or 1, runs.times
     sizes = runs.ends - runs.starts
     if runs.slot.spec.kind == "last":
-        limits = times[np.maximum(runs.starts, runs.ends - k)]
-        is_candidate = times >= np.repeat(limits, sizes)
+        cutoff_times = times[np.maximum(runs.starts, runs.ends - k)]
+        is_candidate = times >= np.repeat(cutoff_times, sizes)
     else:
-        limits = times[np.minimum(runs.ends, runs.starts + k) - 1]
-        is_candidate = times <= np.repeat(limits, sizes)
+        cutoff_times = times[np.minimum(runs.ends, runs.starts + k) - 1]
+        is_candidate = times <= np.repeat(cutoff_times, sizes)
     rows = runs.rows[is_candidate]
     indices = pa.array(rows)
     names = (runs.source.event_time, runs.source.available_at, runs.source.sequence)
@@ -166,13 +166,13 @@ def _first_last_partials(runs: EventRuns) -> list[Partial]:
 def _merge_runs(runs: EventRuns, partials: list[Partial], starts: Ints) -> list[Partial]:
     """Merges the partials of each run."""
     merge = runs.slot.inner.merge
-    merged = []
+    merged_partials = []
     for start, end in zip(starts.tolist(), [*starts[1:].tolist(), len(partials)], strict=True):
-        total = partials[start]
+        run_partial = partials[start]
         for partial in partials[start + 1 : end]:
-            total = merge(total, partial)
-        merged.append(total)
-    return merged
+            run_partial = merge(run_partial, partial)
+        merged_partials.append(run_partial)
+    return merged_partials
 
 
 def _python_values(runs: EventRuns, rows: Ints) -> list[Any]:
@@ -182,10 +182,10 @@ def _python_values(runs: EventRuns, rows: Ints) -> list[Any]:
 
 def _totals(runs: EventRuns, integers: ScaledIntegers) -> list[int]:
     """Returns each run's sum as an arbitrary-precision integer."""
-    lowest, *higher = (runs.sums(digit) for digit in integers.digits())
-    totals: list[int] = lowest
-    for place, digits in enumerate(higher, 1):
-        shift = BITS * place
+    lowest_digits, *higher_digits = (runs.sums(digit) for digit in integers.digits())
+    totals: list[int] = lowest_digits
+    for digit_index, digits in enumerate(higher_digits, 1):
+        shift = BITS * digit_index
         totals = [total + (digit << shift) for total, digit in zip(totals, digits, strict=True)]
     return totals
 
@@ -196,13 +196,15 @@ def _scaled_sums(runs: EventRuns, integers: ScaledIntegers) -> list[ScaledInt]:
 
 
 def _count_non_finite(
-    runs: EventRuns, numbers: npt.NDArray[Any], finite: Mask
+    runs: EventRuns, numbers: npt.NDArray[Any], is_finite: Mask
 ) -> list[NonFiniteCounts]:
-    if finite.all():
+    if is_finite.all():
         return [ALL_FINITE] * len(runs.starts)
-    kinds = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
-    counts = zip(*(runs.sums(kind.astype(np.int64)) for kind in kinds), strict=True)
-    return [NonFiniteCounts(*run) if any(run) else ALL_FINITE for run in counts]
+    masks = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
+    counts = zip(*(runs.sums(mask.astype(np.int64)) for mask in masks), strict=True)
+    return [
+        NonFiniteCounts(*run_counts) if any(run_counts) else ALL_FINITE for run_counts in counts
+    ]
 
 
 VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
@@ -242,8 +244,8 @@ class TileUpdates:
     def add_to(self, states: Mapping[bytes, EntityState]) -> None:
         """Applies the updates. ``states`` must contain every key in ``touched``."""
         block_states = [states[key] for key in self.keys]
-        for state, newest in zip(block_states, self.newest, strict=True):
-            state.newest = max(state.newest, newest)
+        for state, newest_time in zip(block_states, self.newest, strict=True):
+            state.newest = max(state.newest, newest_time)
         for slot_index, updates in enumerate(self.by_slot):
             for entity, hop, tile in updates:
                 block_states[entity].merge(slot_index, hop, tile)
@@ -259,19 +261,19 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
     """
     columns = typed_columns(events, algebra.source, algebra.columns)
     times = micros(columns[algebra.source.event_time])
-    available = micros(columns[algebra.source.available_at])
-    is_future = times > available
+    available_times = micros(columns[algebra.source.available_at])
+    is_future = times > available_times
     future_events = (
         list(algebra.rows(events.filter(pa.array(is_future)))) if is_future.any() else []
     )
-    parts = [columns[key] for key in algebra.view.entity.keys]
-    rows, entities, keys = _group_by_entity(parts, times, ~is_future)
+    key_columns = [columns[key] for key in algebra.view.entity.keys]
+    rows, entities, keys = _group_by_entity(key_columns, times, ~is_future)
     if not len(rows):
         return TileUpdates([], [], [[] for _ in algebra.slots], future_events)
     block = _EventBlock(algebra.source, columns, times, rows, entities)
-    newest = np.maximum.reduceat(available[rows], run_starts(entities)).tolist()
+    newest_times = np.maximum.reduceat(available_times[rows], run_starts(entities)).tolist()
     return TileUpdates(
-        keys, newest, [block.shares(slot, settled) for slot in algebra.slots], future_events
+        keys, newest_times, [block.shares(slot, settled) for slot in algebra.slots], future_events
     )
 
 
@@ -288,9 +290,9 @@ class _EventBlock:
     def shares(self, slot: CompiledAggregation, min_query_time: int | None) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
-        by_column = VECTORIZED_AGGREGATORS.get(type(slot.inner))
-        is_plain = inputs.failed is None and inputs.groups is None and inputs.signs is None
-        if by_column is None or not is_plain:
+        aggregate_runs = VECTORIZED_AGGREGATORS.get(type(slot.inner))
+        is_vectorizable = inputs.failed is None and inputs.groups is None and inputs.signs is None
+        if aggregate_runs is None or not is_vectorizable:
             return self._aggregate_row_by_row(slot, inputs)
         mask = inputs.chosen[self.rows]
         if inputs.values is not None and inputs.values.null_count:
@@ -304,7 +306,7 @@ class _EventBlock:
         hops = np.zeros_like(times) if slot.hop is None else floor_to(times, slot.hop)
         starts = run_starts(entities, hops)
         runs = EventRuns(slot, self.columns, self.source, inputs.values, times, rows, starts)
-        tiles = by_column(runs)
+        tiles = aggregate_runs(runs)
         if slot.can_fail:
             tiles = [(0, partial) for partial in tiles]
         if slot.hop is None:
@@ -315,34 +317,36 @@ class _EventBlock:
         self, slot: CompiledAggregation, inputs: AggregationInput
     ) -> list[TileUpdate]:
         values = plain_values(inputs, slot.dtype)
-        order = list(event_sort_keys(self.columns, self.source))
+        sort_keys = list(event_sort_keys(self.columns, self.source))
         tiles: dict[int, dict[int, Partial]] = {}
         for row, entity in zip(self.rows.tolist(), self.entities.tolist(), strict=True):
             if values[row] is not None:
-                add_to_tiles(slot, tiles.setdefault(entity, {}), values[row], order[row])
+                add_to_tiles(slot, tiles.setdefault(entity, {}), values[row], sort_keys[row])
         return [
-            (entity, hop, tile) for entity, by_hop in tiles.items() for hop, tile in by_hop.items()
+            (entity, hop, tile)
+            for entity, tiles_by_hop in tiles.items()
+            for hop, tile in tiles_by_hop.items()
         ]
 
 
 def _group_by_entity(
-    columns: list[pa.Array], times: Ints, selected: Mask
+    columns: list[pa.Array], times: Ints, is_selected: Mask
 ) -> tuple[Ints, Ints, list[bytes]]:
     """Sorts selected rows that have a key. Returns the rows, entity indices and keys."""
     codes = np.zeros(len(times), dtype=np.int64)
     for column in columns:
-        part = id_codes(column)
-        selected = selected & (part >= 0)
-        codes = codes * (int(part.max(initial=0)) + 1) + part
+        column_codes = id_codes(column)
+        is_selected = is_selected & (column_codes >= 0)
+        codes = codes * (int(column_codes.max(initial=0)) + 1) + column_codes
         if column is not columns[-1]:  # renumbered, so that products of sizes fit into 64 bits
             codes = np.unique(codes, return_inverse=True)[1]
-    rows = np.flatnonzero(selected)
+    rows = np.flatnonzero(is_selected)
     if not len(rows):
         return rows, rows, []
     rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
     starts = run_starts(codes[rows])
     first_rows = pa.array(rows[starts])
-    parts = [to_plain_list(column.take(first_rows), "") for column in columns]
-    keys = [key_bytes(key) or b"" for key in zip(*parts, strict=True)]
+    key_values = [to_plain_list(column.take(first_rows), "") for column in columns]
+    keys = [key_bytes(key) or b"" for key in zip(*key_values, strict=True)]
     sizes = np.diff(starts, append=len(rows))
     return rows, np.repeat(np.arange(len(starts)), sizes), keys

@@ -120,8 +120,10 @@ class Sums:
     def _integers(self) -> ScaledIntegers:
         if not self._is_float:
             return scale_integers(self._numbers)
-        finite = self._finite
-        return scale_floats(self._numbers if finite.all() else np.where(finite, self._numbers, 0.0))
+        is_finite = self._finite
+        return scale_floats(
+            self._numbers if is_finite.all() else np.where(is_finite, self._numbers, 0.0)
+        )
 
     @cached_property
     def _totals(self) -> list[Ints]:
@@ -157,14 +159,18 @@ def _totals(
 def _quotients(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) -> Floats:
     """Scales digit sums by ``2**exponent`` and divides by all divisors, rounding once."""
     sums = totals[0]
-    small = len(totals) == 1 and (not len(sums) or int(np.abs(sums).max()) <= _MAX_EXACT_INT)
-    if small and abs(exponent) < _MAX_SAFE_EXPONENT and len(divisors) <= 1:
+    fits_in_float = len(totals) == 1 and (
+        not len(sums) or int(np.abs(sums).max()) <= _MAX_EXACT_INT
+    )
+    if fits_in_float and abs(exponent) < _MAX_SAFE_EXPONENT and len(divisors) <= 1:
         floats: Floats = sums.astype(np.float64)
         return np.ldexp(floats / divisors[0] if divisors else floats, exponent)
     return map_blocks(
         len(sums),
-        lambda b: quotient(
-            resolve_carries(_slice_columns(totals, b)), exponent, _slice_columns(divisors, b)
+        lambda block: quotient(
+            resolve_carries(_slice_columns(totals, block)),
+            exponent,
+            _slice_columns(divisors, block),
         ),
     )
 
@@ -177,18 +183,18 @@ def _variance_numerator(
     counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]
 ) -> list[Ints]:
     """Returns the digits of n·Σx² − (Σx)², before carry propagation."""
-    total, square = resolve_carries(totals).digits, resolve_carries(squares).digits
-    size = max(len(square), 2 * len(total) - 1)
+    sum_digits, square_digits = resolve_carries(totals).digits, resolve_carries(squares).digits
+    size = max(len(square_digits), 2 * len(sum_digits) - 1)
     numerator = [np.zeros_like(counts) for _ in range(size)]
-    for i, digit in enumerate(square):
+    for i, digit in enumerate(square_digits):
         numerator[i] += counts * digit
-    for i, left in enumerate(total):
-        for j, right in enumerate(total):
+    for i, left in enumerate(sum_digits):
+        for j, right in enumerate(sum_digits):
             numerator[i + j] -= left * right
     return numerator
 
 
-def _to_int64(totals: Sequence[Ints], empty: Mask) -> AggregateResult:
+def _to_int64(totals: Sequence[Ints], is_empty: Mask) -> AggregateResult:
     """Combines digit sums into int64 values, marking overflows as errors."""
     sums = np.zeros_like(totals[0])
     for i, total in enumerate(totals):
@@ -198,7 +204,7 @@ def _to_int64(totals: Sequence[Ints], empty: Mask) -> AggregateResult:
         if len(totals) == 1
         else ~_fits_int64(resolve_carries(totals))
     )
-    values = pa.array(sums, mask=empty | errors)
+    values = pa.array(sums, mask=is_empty | errors)
     return AggregateResult(values, errors if errors.any() else None)
 
 
@@ -206,5 +212,5 @@ def _fits_int64(number: SignedDigits) -> Mask:
     """Returns a mask of the numbers that fit in int64. Digit 2 starts at bit 52."""
     digits, limit = number.digits, 1 << (63 - 2 * BITS)
     is_int64_min = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)
-    fits = (digits[2] < limit) | is_int64_min
-    return np.asarray(fits & (digits[3:] == 0).all(axis=0))
+    is_in_range = (digits[2] < limit) | is_int64_min
+    return np.asarray(is_in_range & (digits[3:] == 0).all(axis=0))

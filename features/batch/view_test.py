@@ -48,8 +48,8 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     rows = _source_rows(view, rows)
     events = events_table(view.source, rows, view.source.view_columns)
     for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
-        if missing := events.column(name).null_count:
-            _log.warning("ignoring %d row(s) where column %s is null", missing, name)
+        if null_count := events.column(name).null_count:
+            _log.warning("ignoring %d row(s) where column %s is null", null_count, name)
     columns = dict(zip(view.entity.keys, _resolve_key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
@@ -62,23 +62,32 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
 @boundary
 def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     """Computes a request's features; see ``RequestView.test``. Invalid rows raise BadInput."""
-    reads = {name for f in view.features.values() for name in read_features(f) if ":" in name}
-    row = read_row("row", row, {*view.request, *reads})
-    for name in (*view.request, *sorted(reads)):
+    referenced_features = {
+        name for f in view.features.values() for name in read_features(f) if ":" in name
+    }
+    row = read_row("row", row, {*view.request, *referenced_features})
+    for name in (*view.request, *sorted(referenced_features)):
         if name not in row:
             raise BadInput(
                 f"view {view.name} requires {name!r} in the row",
                 "Add the field; its value may be None.",
             )
-    row |= {name: from_timedelta(row[name]) for name in reads if isinstance(row[name], timedelta)}
+    row |= {
+        name: from_timedelta(row[name])
+        for name in referenced_features
+        if isinstance(row[name], timedelta)
+    }
     schema = dict(view.request)
-    schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
+    schema |= {f"@{name}": _dtype_of_value(row[name]) for name in referenced_features}
     values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
-    q = _parse_as_of(at)
+    query_time = _parse_as_of(at)
     failed_columns: set[str] = set()
     units = Units(
         view.request,
-        {name: quantity_of_test_value(name, row[name], schema[f"@{name}"]) for name in reads},
+        {
+            name: quantity_of_test_value(name, row[name], schema[f"@{name}"])
+            for name in referenced_features
+        },
     )
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
@@ -86,7 +95,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         schema[column], values[column] = infer(expr, schema), None
         try:
             if failed_columns.isdisjoint(expr.names()):
-                values[column] = compile_row(expr, schema)(values, q)
+                values[column] = compile_row(expr, schema)(values, query_time)
                 continue
         except ValueStateError:
             pass
@@ -99,11 +108,13 @@ def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
     """Converts rows to dictionaries. Tables may have extra columns, which are dropped."""
     types = view.source.view_columns
     records = read_rows(rows, types)
-    needed = {*view.columns_read(), *view.entity.keys, view.source.event_time}
-    needed = {name for name in needed if not name.startswith("__")}  # skip internal columns
+    required_columns = {*view.columns_read(), *view.entity.keys, view.source.event_time}
+    required_columns = {
+        name for name in required_columns if not name.startswith("__")
+    }  # skip internal columns
     if not (is_table(rows) and records):
         return records
-    for name in sorted(needed - records[0].keys()):
+    for name in sorted(required_columns - records[0].keys()):
         hint = did_you_mean(name, records[0], "columns")
         raise BadInput(f"column {name!r} not found in the input rows", hint)
     return [{name: value for name, value in row.items() if name in types} for row in records]
@@ -113,8 +124,8 @@ def _parse_as_of(at: Any) -> int:
     timestamp: int | None = _coerce_value("at", python_value(at), "time")
     if timestamp is None:
         raise BadInput(f"at: expected a timestamp, got {at!r}", "Use a datetime with a time zone.")
-    earliest, latest = PLAUSIBLE_TIMES
-    if isinstance(at, int) and timestamp % SECOND and earliest < timestamp * SECOND < latest:
+    min_time, max_time = PLAUSIBLE_TIMES
+    if isinstance(at, int) and timestamp % SECOND and min_time < timestamp * SECOND < max_time:
         raise BadInput(
             f"at: {at} looks like seconds, but numeric timestamps must be in epoch microseconds",
             "Use a datetime with a time zone.",
@@ -128,8 +139,8 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
         return [_coerce_value(field, item, element_of(dtype), format) for item in value]
     if dtype != "float" and is_nan(value):
         return None
-    is_zoned = isinstance(value, datetime) and value.utcoffset() is not None
-    if dtype == "time" and isinstance(value, str | date) and not is_zoned:
+    is_timezone_aware = isinstance(value, datetime) and value.utcoffset() is not None
+    if dtype == "time" and isinstance(value, str | date) and not is_timezone_aware:
         return _parse_time(field, value, format or Format())
     if dtype == "str" and isinstance(value, UUID):
         return str(value)
@@ -167,8 +178,8 @@ def _dtype_of_value(value: Any) -> DType:
     if value is None:
         return NULL
     if isinstance(value, list):
-        items = {_dtype_of_value(item) for item in value} - {NULL}
-        return f"list<{items.pop() if len(items) == 1 else 'float'}>"
+        item_dtypes = {_dtype_of_value(item) for item in value} - {NULL}
+        return f"list<{item_dtypes.pop() if len(item_dtypes) == 1 else 'float'}>"
     if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
         return "time" if isinstance(value, datetime) else "float"
     return dtype_of(type(to_plain_number(value)))

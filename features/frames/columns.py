@@ -131,60 +131,66 @@ def _from_arrow(name: str, values: Any) -> FrameColumn:
     if pa.types.is_run_end_encoded(values.type):
         values = pc.run_end_decode(values)
     if getattr(values.type, "extension_name", "") in ("pandas.period", "pandas.interval"):
-        texts = _to_strings(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
-        return FrameColumn(name, values, texts)
-    was_view = pa.types.is_string_view(values.type)
+        strings = _to_strings(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
+        return FrameColumn(name, values, strings)
+    was_string_view = pa.types.is_string_view(values.type)
     try:
         values = _cast(values, _without_views(values.type))
-        stored = _cast(values, _stored_type(values.type))
-        if not pa.types.is_primitive(stored.type) or pa.types.is_interval(stored.type):
-            pq.write_table(pa.table({name: stored[:1]}), pa.BufferOutputStream())
+        stored_values = _cast(values, _stored_type(values.type))
+        if not pa.types.is_primitive(stored_values.type) or pa.types.is_interval(
+            stored_values.type
+        ):
+            pq.write_table(pa.table({name: stored_values[:1]}), pa.BufferOutputStream())
     except CONVERSION_ERRORS:
-        what = f"column {name!r} has unsupported type {values.type}"
-        problem = BadInput(what, "Convert the column to a numeric, string or timestamp type.")
-        return FrameColumn(name, values, _to_strings(values.to_pylist()), problem=problem)
-    return FrameColumn(name, values, stored, was_view=was_view)
+        message = f"column {name!r} has unsupported type {values.type}"
+        conversion_error = BadInput(
+            message, "Convert the column to a numeric, string or timestamp type."
+        )
+        return FrameColumn(name, values, _to_strings(values.to_pylist()), problem=conversion_error)
+    return FrameColumn(name, values, stored_values, was_view=was_string_view)
 
 
-def _cast(values: Any, kind: pa.DataType) -> Any:
-    return values if values.type == kind else values.cast(kind)
+def _cast(values: Any, arrow_type: pa.DataType) -> Any:
+    return values if values.type == arrow_type else values.cast(arrow_type)
 
 
-def _without_views(kind: pa.DataType) -> pa.DataType:
+def _without_views(arrow_type: pa.DataType) -> pa.DataType:
     """Replaces string and binary view types, which many Arrow functions don't support."""
-    if pa.types.is_string_view(kind):
+    if pa.types.is_string_view(arrow_type):
         return pa.large_string()
-    if pa.types.is_binary_view(kind):
+    if pa.types.is_binary_view(arrow_type):
         return pa.large_binary()
-    if pa.types.is_dictionary(kind):
-        return pa.dictionary(kind.index_type, _without_views(kind.value_type), kind.ordered)
-    return _map_child_types(kind, _without_views)
+    if pa.types.is_dictionary(arrow_type):
+        return pa.dictionary(
+            arrow_type.index_type, _without_views(arrow_type.value_type), arrow_type.ordered
+        )
+    return _map_child_types(arrow_type, _without_views)
 
 
-def _stored_type(kind: pa.DataType) -> pa.DataType:
+def _stored_type(arrow_type: pa.DataType) -> pa.DataType:
     """Replaces types that Parquet cannot round-trip: most dictionaries and fixed-size lists."""
-    if pa.types.is_dictionary(kind):
-        is_text = kind.value_type in (pa.string(), pa.large_string())
-        return kind if is_text else _stored_type(kind.value_type)
-    if pa.types.is_fixed_size_list(kind):
-        kind = pa.list_(kind.value_field)
-    return _map_child_types(kind, _stored_child_type)
+    if pa.types.is_dictionary(arrow_type):
+        is_text = arrow_type.value_type in (pa.string(), pa.large_string())
+        return arrow_type if is_text else _stored_type(arrow_type.value_type)
+    if pa.types.is_fixed_size_list(arrow_type):
+        arrow_type = pa.list_(arrow_type.value_field)
+    return _map_child_types(arrow_type, _stored_child_type)
 
 
-def _stored_child_type(kind: pa.DataType) -> pa.DataType:
-    return _stored_type(kind.value_type if pa.types.is_dictionary(kind) else kind)
+def _stored_child_type(arrow_type: pa.DataType) -> pa.DataType:
+    return _stored_type(arrow_type.value_type if pa.types.is_dictionary(arrow_type) else arrow_type)
 
 
 def _map_child_types(
-    kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]
+    arrow_type: pa.DataType, convert: Callable[[pa.DataType], pa.DataType]
 ) -> pa.DataType:
-    """Applies ``change`` to the child types of a list or struct type."""
-    if pa.types.is_struct(kind):
-        return pa.struct([field.with_type(change(field.type)) for field in kind])
-    if pa.types.is_list(kind) or pa.types.is_large_list(kind):
-        list_type = pa.list_ if pa.types.is_list(kind) else pa.large_list
-        return list_type(kind.value_field.with_type(change(kind.value_type)))
-    return kind
+    """Applies ``convert`` to the child types of a list or struct type."""
+    if pa.types.is_struct(arrow_type):
+        return pa.struct([field.with_type(convert(field.type)) for field in arrow_type])
+    if pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
+        list_type = pa.list_ if pa.types.is_list(arrow_type) else pa.large_list
+        return list_type(arrow_type.value_field.with_type(convert(arrow_type.value_type)))
+    return arrow_type
 
 
 def _from_python(name: str, values: list[Any]) -> FrameColumn:
@@ -204,11 +210,11 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
         values = [None if is_nan(value) else value for value in values]
     if (array := _try_to_array(values, kinds)) is not None:
         return _from_arrow(name, array)
-    texts = _to_strings(values)
+    strings = _to_strings(values)
     # Text in ISO 8601 says for each time whether it has a zone, so features can read it.
     is_readable = len(kinds) > 1 and kinds <= _TIME_KINDS
-    problem = None if is_readable else _conversion_error(name, values)
-    return FrameColumn(name, texts, texts, is_text_copy=True, problem=problem)
+    conversion_error = None if is_readable else _conversion_error(name, values)
+    return FrameColumn(name, strings, strings, is_text_copy=True, problem=conversion_error)
 
 
 def _kinds(values: Sequence[Any]) -> set[str]:
@@ -245,32 +251,33 @@ def _candidate_converters(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.
 
 
 def _elementwise(
-    convert: Callable[[Any], Any], kind: pa.DataType | None = None
+    convert: Callable[[Any], Any], arrow_type: pa.DataType | None = None
 ) -> Callable[[Sequence[Any]], pa.Array]:
-    return lambda values: pa.array([None if v is None else convert(v) for v in values], kind)
+    return lambda values: pa.array([None if v is None else convert(v) for v in values], arrow_type)
 
 
 def _to_strings(values: Sequence[Any]) -> pa.Array:
-    present = (None if is_nan(value) else python_value(value) for value in values)
-    return pa.array(map(text_of, present), pa.string())
+    python_values = (None if is_nan(value) else python_value(value) for value in values)
+    return pa.array(map(text_of, python_values), pa.string())
 
 
 def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     """Builds the error for the first incompatible value, which is found by bisection."""
-    good, bad = 0, len(values)
-    while bad - good > 1:
-        middle = (good + bad) // 2
+    low, high = 0, len(values)
+    while high - low > 1:
+        middle = (low + high) // 2
         if _try_to_array(values[:middle], _kinds(values[:middle])) is None:
-            bad = middle
+            high = middle
         else:
-            good = middle
-    value = values[bad - 1]
-    prefix = f"column {name!r}, row {bad}: {_short_repr.repr(value)}"
+            low = middle
+    value = values[high - 1]
+    prefix = f"column {name!r}, row {high}: {_short_repr.repr(value)}"
     if _try_to_array([value], _kinds([value])) is None:
         hint = "Use valid Unicode strings, timestamps, or numbers of at most 64 bits."
         return BadInput(f"{prefix} is not a supported value", hint)
-    first = next(each for each in values if each is not None and not is_nan(each))
+    first_value = next(each for each in values if each is not None and not is_nan(each))
     return BadInput(
-        f"{prefix} has a different type from earlier values, such as {_short_repr.repr(first)}",
+        f"{prefix} has a different type from earlier values, "
+        f"such as {_short_repr.repr(first_value)}",
         "Use one type for the whole column, and None for missing values.",
     )

@@ -46,14 +46,16 @@ def _field(column: FrameColumn) -> pa.Field:
 
 def write_frame(frame: Frame, folder: Path) -> Path:
     """Writes a frame to Parquet in ``folder``, or to JSON if it has no rows and no columns."""
-    parquet, json = (folder / name for name in FILE_NAMES)
+    parquet_path, json_path = (folder / name for name in FILE_NAMES)
     if not (frame.columns or frame.rows):
-        json.write_text("[]")
-        return json
+        json_path.write_text("[]")
+        return json_path
     table = stored_table(frame)
     # Parquet needs a column to count the rows; the reader then names those that are missing.
-    pq.write_table(table if table.num_columns else pa.table({"": pa.nulls(frame.rows)}), parquet)
-    return parquet
+    pq.write_table(
+        table if table.num_columns else pa.table({"": pa.nulls(frame.rows)}), parquet_path
+    )
+    return parquet_path
 
 
 def restore_string_views(column: FrameColumn) -> FrameColumn:
@@ -69,14 +71,16 @@ def restore_string_views(column: FrameColumn) -> FrameColumn:
     return column
 
 
-def check_readable(file_name: str, schema: pa.Schema, needed: Iterable[str]) -> None:
+def check_readable(file_name: str, schema: pa.Schema, required_columns: Iterable[str]) -> None:
     """Raises BadInput if a required column was marked as unreadable when the file was written."""
     error_metadata = {
         field.name: field.metadata
         for field in schema
         if _ERROR_METADATA_KEY in (field.metadata or {})
     }
-    for name in match_columns(file_name, needed, schema.names).values() if error_metadata else ():
+    for name in (
+        match_columns(file_name, required_columns, schema.names).values() if error_metadata else ()
+    ):
         if name in error_metadata:
             raise BadInput(*orjson.loads(error_metadata[name][_ERROR_METADATA_KEY]))
 
@@ -85,9 +89,9 @@ def with_row_numbers(frame: Frame) -> Frame:
     """Adds a row number column, so that a filtered result can be matched to its input."""
     if not frame.columns:
         return frame
-    numbers = pa.array(np.arange(frame.rows))
+    row_numbers = pa.array(np.arange(frame.rows))
     return replace(
-        frame, columns=[*frame.columns, FrameColumn(_ROW_INDEX_COLUMN, numbers, numbers)]
+        frame, columns=[*frame.columns, FrameColumn(_ROW_INDEX_COLUMN, row_numbers, row_numbers)]
     )
 
 

@@ -74,10 +74,10 @@ def is_table(rows: Any) -> bool:
     )
 
 
-def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str, Any]]:
+def read_rows(rows: Any, required_columns: Collection[str] | None = None) -> list[dict[str, Any]]:
     """Converts any input that ``read_frame`` accepts to dictionaries of Python values.
 
-    Also raises BadInput if a ``needed`` column (default: all) has mixed types.
+    Also raises BadInput if a ``required_columns`` column (default: all) has mixed types.
     """
     if isinstance(rows, Iterable) and not (
         is_table(rows) or isinstance(rows, Mapping | str | bytes)
@@ -86,7 +86,7 @@ def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str
     frame = read_frame(rows)
     columns = {}
     for column in frame.columns:
-        if needed is None or column.name in needed:
+        if required_columns is None or column.name in required_columns:
             if column.problem is not None:
                 raise column.problem
             columns[column.name] = _floor_to_micros(column.stored).to_pylist()
@@ -95,13 +95,15 @@ def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str
     return [{name: values[row] for name, values in columns.items()} for row in range(frame.rows)]
 
 
-def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict[str, Any]:
+def read_row(
+    name: str, row: Any, required_columns: Collection[str] | None = None
+) -> dict[str, Any]:
     """Converts a mapping, series or one-row table to a dictionary of Python values.
 
     ``name`` is the argument name to use in errors. Raises BadInput for any other input.
     """
     if is_table(row) and not (is_from("pandas", row, "Series") and _is_pandas_row(row)):
-        rows = read_rows(row, needed)
+        rows = read_rows(row, required_columns)
         if len(rows) != 1:
             raise BadInput(
                 f"{name} must contain exactly one row, got {len(rows)}", "Pass one row at a time."
@@ -131,8 +133,8 @@ def _evaluate(rows: Any, evaluate: Any) -> Any:
     except Exception as error:
         if isinstance(error, TondoError) or is_from_user_code(error):
             raise
-        what = f"cannot read rows of type {type(rows).__name__} as a table: {summary_of(error)}"
-        raise BadInput(what, f"Check that the rows can be computed. {_TABLE_HINT}") from error
+        message = f"cannot read rows of type {type(rows).__name__} as a table: {summary_of(error)}"
+        raise BadInput(message, f"Check that the rows can be computed. {_TABLE_HINT}") from error
 
 
 def _name_of(label: Any) -> str:
@@ -142,12 +144,12 @@ def _name_of(label: Any) -> str:
     return label.decode(errors="replace") if isinstance(label, bytes) else str(label)
 
 
-def _from_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
+def _from_columns(columns: Sequence[tuple[Any, Any]], row_count: int) -> Frame:
     names = [_name_of(label) for label, _ in columns]
     for duplicate in sorted(duplicate_names(names)):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     pairs = zip(names, columns, strict=True)
-    return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
+    return Frame([read_column(name, values) for name, (_, values) in pairs], row_count)
 
 
 def _from_pandas(frame: Any) -> Frame:
@@ -181,10 +183,10 @@ def _values_equal(column: Any, level: Any) -> bool:
 def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
     """Reindexes all pandas series to match the first series' index."""
     series = {n: values for n, values in columns.items() if is_from("pandas", values, "Series")}
-    first = next(iter(series), None)
-    aligned = dict(columns)
+    first_name = next(iter(series), None)
+    aligned_columns = dict(columns)
     for name, values in series.items():
-        index = series[first].index
+        index = series[first_name].index
         if values.index.equals(index):
             continue
         is_reordered = (
@@ -196,12 +198,12 @@ def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
         )
         if not is_reordered:
             raise BadInput(
-                f"series {name!r} and {first!r} have different indexes",
+                f"series {name!r} and {first_name!r} have different indexes",
                 "Align them by index with pd.DataFrame(columns), or by position with "
                 "reset_index(drop=True) on each.",
             )
-        aligned[name] = values.reindex(index)
-    return aligned
+        aligned_columns[name] = values.reindex(index)
+    return aligned_columns
 
 
 def _is_pandas_row(series: Any) -> bool:
@@ -233,17 +235,22 @@ def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
         return _from_rows([{n: values.get(row) for n, values in columns.items()} for row in labels])
     for name, values in columns.items():
         if isinstance(values, Mapping | set | frozenset):
-            what = f"column {name!r} must be a list of values, got {type(values).__name__}"
-            raise BadInput(what, "Pass a list of values for each column, in row order.")
-    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _align_series(columns).items()}
-    first = next(iter(sized), None)
-    for name, values in sized.items():
-        if len(values) != len(sized[first]):
+            message = f"column {name!r} must be a list of values, got {type(values).__name__}"
+            raise BadInput(message, "Pass a list of values for each column, in row order.")
+    sized_columns = {
+        n: v if hasattr(v, "__len__") else list(v) for n, v in _align_series(columns).items()
+    }
+    first_name = next(iter(sized_columns), None)
+    for name, values in sized_columns.items():
+        if len(values) != len(sized_columns[first_name]):
             raise BadInput(
-                f"column {name!r} has {len(values)} values, but {first!r} has {len(sized[first])}",
+                f"column {name!r} has {len(values)} values, "
+                f"but {first_name!r} has {len(sized_columns[first_name])}",
                 "Make all columns the same length, and use None for missing values.",
             )
-    return _from_columns(list(sized.items()), len(sized[first]) if sized else 0)
+    return _from_columns(
+        list(sized_columns.items()), len(sized_columns[first_name]) if sized_columns else 0
+    )
 
 
 def _is_collection(values: Any) -> bool:

@@ -30,10 +30,10 @@ _KINDS: tuple[tuple[Any, str], ...] = (
 )
 
 
-def is_from(library: str, value: Any, *classes: str) -> bool:
+def is_from(library: str, value: Any, *class_names: str) -> bool:
     """Like ``isinstance``, but matches by class name to avoid importing the library."""
     return any(
-        base.__name__ in classes and base.__module__.partition(".")[0] == library
+        base.__name__ in class_names and base.__module__.partition(".")[0] == library
         for base in type(value).__mro__
     )
 

@@ -22,7 +22,7 @@ NEVER = 1 << 62
 
 
 def load_entity_events(
-    views: Sequence[ViewPlan], keys: Sequence[pa.Table], pieces: ChunkReader
+    views: Sequence[ViewPlan], keys: Sequence[pa.Table], read_chunks: ChunkReader
 ) -> pa.Table:
     """Returns the given entities' events with their log offsets, and all events with the same ids.
 
@@ -33,71 +33,77 @@ def load_entity_events(
     filters = [_entity_filter(view, table) for view, table in zip(views, keys, strict=True)]
 
     def is_requested(events: pa.Table) -> pa.Array:
-        return pa.array(np.logical_or.reduce([each(events) for each in filters]))
+        return pa.array(np.logical_or.reduce([entity_filter(events) for entity_filter in filters]))
 
     columns = [*dict.fromkeys(name for view in views for name in view.source_columns)]
     columns += [PARTITION, OFFSET]
     if source.event_id is None:
-        return pa.concat_tables(chunk.filter(is_requested(chunk)) for chunk in pieces(columns))
-    keys_and_ids = [*source.id_columns, *(key for view in views for key in view.view.entity.keys)]
+        return pa.concat_tables(chunk.filter(is_requested(chunk)) for chunk in read_chunks(columns))
+    key_and_id_columns = [
+        *source.id_columns,
+        *(key for view in views for key in view.view.entity.keys),
+    ]
     ids = pa.chunked_array(
         event_ids(chunk.filter(is_requested(chunk)), source)
-        for chunk in pieces([*dict.fromkeys(keys_and_ids)])
+        for chunk in read_chunks([*dict.fromkeys(key_and_id_columns)])
     )
     ids = ids.unique().drop_null()
     return pa.concat_tables(
         chunk.filter(pc.or_(is_requested(chunk), pc.is_in(event_ids(chunk, source), ids)))
-        for chunk in pieces(columns)
+        for chunk in read_chunks(columns)
     )
 
 
 def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]:
     """Builds a predicate that selects the events of the entities in ``keys``."""
-    distinct = keys.select(view.key_columns).group_by(view.key_columns).aggregate([])
-    entities = [distinct.column(name).combine_chunks() for name in view.key_columns]
+    distinct_keys = keys.select(view.key_columns).group_by(view.key_columns).aggregate([])
+    key_arrays = [distinct_keys.column(name).combine_chunks() for name in view.key_columns]
 
-    def belongs(events: pa.Table) -> Mask:
+    def matches_entities(events: pa.Table) -> Mask:
         columns = [events.column(name).combine_chunks() for name in view.view.entity.keys]
-        return entity_codes(entities, columns)[1] >= 0
+        return entity_codes(key_arrays, columns)[1] >= 0
 
-    return belongs
+    return matches_entities
 
 
 class FreshnessGap:
     """Measures staleness per request: the age of the oldest event not yet in the served data."""
 
     def __init__(self, positions: Sequence[Position]) -> None:
-        partitions = max((len(position.offsets) for position in positions), default=0)
+        partition_count = max((len(position.offsets) for position in positions), default=0)
         self._cuts = np.array([position.cut for position in positions], dtype=np.int64)
         self._offsets = [
             np.array([offset_of(position, partition) for position in positions], dtype=np.int64)
-            for partition in range(partitions)
+            for partition in range(partition_count)
         ]
-        self._first_missing = [np.full(len(positions), NEVER) for _ in range(partitions)]
-        self._available = [np.full(len(positions), NEVER) for _ in range(partitions)]
+        self._first_missing = [np.full(len(positions), NEVER) for _ in range(partition_count)]
+        self._available = [np.full(len(positions), NEVER) for _ in range(partition_count)]
 
     def look(self, events: pa.Table, source: Source) -> None:
         """Updates the gaps from a chunk of events. Chunks may arrive in any order."""
         partitions = numbers_of(events.column(PARTITION).combine_chunks())
-        streamed = events.column(OFFSET).is_valid().to_numpy()
-        for partition, position in enumerate(self._offsets):
-            log = events.filter(pa.array(streamed & (partitions == partition))).sort_by(OFFSET)
-            offsets = numbers_of(log.column(OFFSET).combine_chunks())
-            available = micros(log.column(source.available_at))
+        is_streamed = events.column(OFFSET).is_valid().to_numpy()
+        for partition, served_offsets in enumerate(self._offsets):
+            partition_events = events.filter(
+                pa.array(is_streamed & (partitions == partition))
+            ).sort_by(OFFSET)
+            offsets = numbers_of(partition_events.column(OFFSET).combine_chunks())
+            available_times = micros(partition_events.column(source.available_at))
             # Events from before the cut are in the tail. Timestamps in the log are monotonic.
             indexes = np.maximum(
-                np.searchsorted(offsets, position), np.searchsorted(available, self._cuts)
+                np.searchsorted(offsets, served_offsets),
+                np.searchsorted(available_times, self._cuts),
             )
-            missing = np.append(offsets, NEVER)[indexes]
-            is_earlier = missing < self._first_missing[partition]
-            self._first_missing[partition][is_earlier] = missing[is_earlier]
-            times = np.append(available, NEVER)[indexes]
+            missing_offsets = np.append(offsets, NEVER)[indexes]
+            is_earlier = missing_offsets < self._first_missing[partition]
+            self._first_missing[partition][is_earlier] = missing_offsets[is_earlier]
+            times = np.append(available_times, NEVER)[indexes]
             self._available[partition][is_earlier] = times[is_earlier]
 
-    def before(self, at: Ints) -> Ints:
+    def before(self, request_times: Ints) -> Ints:
         """Returns the gap (µs) at each request time, or 0 if no available event was missing."""
-        available = np.min([*self._available, np.full(len(at), NEVER)], axis=0)
-        return np.asarray(np.maximum(0, at - available))
+        available_times = np.min([*self._available, np.full(len(request_times), NEVER)], axis=0)
+        return np.asarray(np.maximum(0, request_times - available_times))
 
     @property
     def is_streamed(self) -> bool:

@@ -95,8 +95,8 @@ class CellCache:
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
             return None
-        number, cut = self._current.get(key[0], _NO_VERSION)
-        return entry if entry.position.version == number or q < cut else None
+        version_number, cut = self._current.get(key[0], _NO_VERSION)
+        return entry if entry.position.version == version_number or q < cut else None
 
     def any(self, key: CacheKey) -> CachedEntity | None:
         """Returns the entry even if it has expired, or None if it is not cached."""

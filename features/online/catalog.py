@@ -49,19 +49,19 @@ Entries = tuple[VersionEntry, ...]
 
 def entry_of(entries: Entries, version: Version) -> VersionEntry:
     """Returns a version's entry, or an empty entry if the version is not listed."""
-    existing = (entry for entry in entries if entry.version == version)
-    return next(existing, VersionEntry(version, heads=(None,) * version.partitions))
+    matching_entries = (entry for entry in entries if entry.version == version)
+    return next(matching_entries, VersionEntry(version, heads=(None,) * version.partitions))
 
 
 def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
     """Returns the entries with a new tail, dropping failed attempts at the same version number."""
     entry = dataclasses.replace(entry_of(entries, version), tail=tail)
-    remaining = (
+    remaining_entries = (
         e
         for e in entries
         if e.published or e.version == version or e.version.number != version.number
     )
-    return _upsert_entry(tuple(remaining), entry)
+    return _upsert_entry(tuple(remaining_entries), entry)
 
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
@@ -82,9 +82,9 @@ def with_current_version(entries: Entries, version: Version) -> Entries:
             f"version {version.number} of {version.view} has no tail",
             "Materialize the view first.",
         )
-    others = (e for e in entries if e.tail or e.version.number > version.number)
-    current = dataclasses.replace(entry, published=True)
-    return (current, *(e for e in others if e.version != version))
+    retained_entries = (e for e in entries if e.tail or e.version.number > version.number)
+    current_entry = dataclasses.replace(entry, published=True)
+    return (current_entry, *(e for e in retained_entries if e.version != version))
 
 
 def without_version(entries: Entries, version: Version) -> Entries:
@@ -133,8 +133,8 @@ def decode(raw: bytes) -> Entries:
 
 def piece_names(entry: VersionEntry) -> list[str]:
     """Returns the names of a version's tail and heads, in that order."""
-    tail = [entry.tail.name] if entry.tail else []
-    return tail + [name for name in entry.heads if name]
+    tail_names = [entry.tail.name] if entry.tail else []
+    return tail_names + [name for name in entry.heads if name]
 
 
 def _upsert_entry(entries: Entries, entry: VersionEntry) -> Entries:
@@ -143,11 +143,11 @@ def _upsert_entry(entries: Entries, entry: VersionEntry) -> Entries:
     return tuple(entry if other.version == entry.version else other for other in entries)
 
 
-def version_at(published: Sequence[Version], at: int) -> Version | None:
+def version_at(versions: Sequence[Version], query_time: int) -> Version | None:
     """Selects the current or the previous version for a query time (UTC µs)."""
-    if len(published) > 1 and published[1].cut <= at < published[0].cut:
-        return published[1]
-    return published[0] if published else None
+    if len(versions) > 1 and versions[1].cut <= query_time < versions[0].cut:
+        return versions[1]
+    return versions[0] if versions else None
 
 
 def check_partition(version: Version, partition: int) -> None:

@@ -25,8 +25,10 @@ class CellErrors:
     def __init__(self, view: FeatureView, cut: int) -> None:
         keys = view.entity.keys
         self._causes = view_causes(ViewPlan.of(view.name, view, keys, tuple(view.features)))
-        fallible = tuple(name for name in view.features if self._causes[f"{view.name}:{name}"])
-        self._plan, self._cut = ViewPlan.of(view.name, view, keys, fallible), cut
+        fallible_features = tuple(
+            name for name in view.features if self._causes[f"{view.name}:{name}"]
+        )
+        self._plan, self._cut = ViewPlan.of(view.name, view, keys, fallible_features), cut
         self._errors, self._entities = Counter[str](), 0
 
     def count(self, cells: Iterable[Cell]) -> Iterator[Cell]:
@@ -45,5 +47,5 @@ class CellErrors:
 
     def remarks(self) -> list[str]:
         """Returns messages that summarize the errors and their causes."""
-        total = f"{self._entities:,} {'entity' if self._entities == 1 else 'entities'}"
-        return error_remarks(self._causes, self._errors, total)
+        total_label = f"{self._entities:,} {'entity' if self._entities == 1 else 'entities'}"
+        return error_remarks(self._causes, self._errors, total_label)

@@ -82,12 +82,12 @@ class Comparison:
 
     def combine(self, other: Comparison) -> Comparison:
         """Combines two comparisons of the same column over different rows."""
-        smape = self.smape * self.pairs + other.smape * other.pairs
-        counts = ("rows", "both_null", "served_null", "recomputed_null", "different")
+        smape_sum = self.smape * self.pairs + other.smape * other.pairs
+        count_fields = ("rows", "both_null", "served_null", "recomputed_null", "different")
         return Comparison(
             column=self.column,
-            smape=smape / max(1, self.pairs + other.pairs),
-            **{name: getattr(self, name) + getattr(other, name) for name in counts},
+            smape=smape_sum / max(1, self.pairs + other.pairs),
+            **{name: getattr(self, name) + getattr(other, name) for name in count_fields},
         )
 
 
@@ -127,7 +127,7 @@ def _skip_rejoin(_source: Source, events: pa.Table, _cut: int) -> pa.Table:
 def check_consistency(
     plan: ServicePlan,
     sources: Mapping[str, pa.Table],
-    logged: LoggedRows,
+    logged_rows: LoggedRows,
     rejoin: Rejoin = _skip_rejoin,
 ) -> ConsistencyReport:
     """Compares served rows with values recomputed at their positions and at request time.
@@ -140,84 +140,94 @@ def check_consistency(
         return lambda columns: [table.select(columns)]
 
     return check_in_chunks(
-        plan, {name: chunk_reader(t) for name, t in sources.items()}, logged, rejoin
+        plan, {name: chunk_reader(t) for name, t in sources.items()}, logged_rows, rejoin
     )
 
 
 def check_in_chunks(
     plan: ServicePlan,
     sources: Mapping[str, ChunkReader],
-    logged: LoggedRows,
+    logged_rows: LoggedRows,
     rejoin: Rejoin = _skip_rejoin,
 ) -> ConsistencyReport:
     """Checks consistency against sources of any size, loading only the served entities' events."""
     events, gaps = dict[str, pa.Table](), []
     for name, read_chunks in sources.items():
         views = [view for view in plan.views if view.view.source.name == name]
-        keys = [key_table(view, logged.spine, AT, 0) for view in views]
+        keys = [key_table(view, logged_rows.spine, AT, 0) for view in views]
         events[name] = load_entity_events(views, keys, read_chunks)
-        gaps += _freshness_gaps(views, read_chunks, logged)
+        gaps += _freshness_gaps(views, read_chunks, logged_rows)
     events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
-    at_position = recompute_outputs(plan, events_by_role, logged, rejoin)
-    visible = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
-    at_time = join_in_memory(plan, visible, logged.spine, AT)
+    outputs_at_position = recompute_outputs(plan, events_by_role, logged_rows, rejoin)
+    visible_events = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
+    outputs_at_time = join_in_memory(plan, visible_events, logged_rows.spine, AT)
     return ConsistencyReport(
-        rows=logged.spine.num_rows,
+        rows=logged_rows.spine.num_rows,
         at_position=tuple(
-            compare(o.column, logged, at_position.column(o.column)) for o in plan.outputs
+            compare(o.column, logged_rows, outputs_at_position.column(o.column))
+            for o in plan.outputs
         ),
-        at_time=tuple(compare(o.column, logged, at_time.column(o.column)) for o in plan.outputs),
+        at_time=tuple(
+            compare(o.column, logged_rows, outputs_at_time.column(o.column)) for o in plan.outputs
+        ),
         gaps=np.concatenate([*gaps, np.zeros(0, dtype=np.int64)]),
     )
 
 
 def _freshness_gaps(
-    views: Sequence[ViewPlan], read_chunks: ChunkReader, logged: LoggedRows
+    views: Sequence[ViewPlan], read_chunks: ChunkReader, logged_rows: LoggedRows
 ) -> list[Ints]:
     """Returns each view's freshness gap (µs) per request."""
     gaps, source = (
-        [FreshnessGap(logged.positions[view.role]) for view in views],
+        [FreshnessGap(logged_rows.positions[view.role]) for view in views],
         views[0].view.source,
     )
     if any(gap.is_streamed for gap in gaps):
         for events in read_chunks([source.available_at, *_POSITION_COLUMNS]):
             for gap in gaps:
                 gap.look(events, source)
-    return [gap.before(micros(logged.spine.column(AT))) for gap in gaps]
+    return [gap.before(micros(logged_rows.spine.column(AT))) for gap in gaps]
 
 
 def recompute_outputs(
     plan: ServicePlan,
     events: Mapping[str, pa.Table],
-    logged: LoggedRows,
+    logged_rows: LoggedRows,
     rejoin: Rejoin = _skip_rejoin,
 ) -> pa.Table:
     """Recomputes each row's outputs from the events visible at its served position.
 
     ``events`` is keyed by role and only needs to cover the entities in the rows.
     """
-    stored = {}
+    stored_features = {}
     for view in plan.views:
-        positions = logged.positions[view.role]
-        features = features_at_positions(view, events[view.role], logged.spine, positions, rejoin)
-        stored[view.role] = stored_table(plan, view, features)
-    return assemble(plan, logged.spine, AT, stored)
+        positions = logged_rows.positions[view.role]
+        features = features_at_positions(
+            view, events[view.role], logged_rows.spine, positions, rejoin
+        )
+        stored_features[view.role] = stored_table(plan, view, features)
+    return assemble(plan, logged_rows.spine, AT, stored_features)
 
 
 def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     """Merges reports, adding up the counts for each column."""
-    at_position: dict[str, Comparison] = {}
-    at_time: dict[str, Comparison] = {}
+    position_totals: dict[str, Comparison] = {}
+    time_totals: dict[str, Comparison] = {}
     for report in reports:
-        for totals, comparisons in ((at_position, report.at_position), (at_time, report.at_time)):
-            for item in comparisons:
-                totals[item.column] = (
-                    totals[item.column].combine(item) if item.column in totals else item
+        for totals, comparisons in (
+            (position_totals, report.at_position),
+            (time_totals, report.at_time),
+        ):
+            for comparison in comparisons:
+                totals[comparison.column] = (
+                    totals[comparison.column].combine(comparison)
+                    if comparison.column in totals
+                    else comparison
                 )
     return ConsistencyReport(
         rows=sum(report.rows for report in reports),
-        at_position=tuple(at_position.values()),
-        at_time=tuple(at_time.values()),
+        at_position=tuple(position_totals.values()),
+        at_time=tuple(time_totals.values()),
         gaps=np.concatenate([report.gaps for report in reports]),
     )
 
@@ -240,16 +250,18 @@ def features_at_positions(
         version_events = rejoin(
             view.view.source, events_for_cut(events, view.view.source, cut), cut
         )
-        for part in _monotonic_groups(keys, view, rows, positions):
-            since = _visible_from(version_events, view, keys, part, positions, cut)
-            visible = np.flatnonzero(since < NEVER)
-            part_keys = keys.take(pa.array(part))
-            visible_events = version_events.take(pa.array(visible))
-            result = features_as_of(view, visible_events, part_keys, known_from=since[visible])
-            order.append(part)
+        for group_rows in _monotonic_groups(keys, view, rows, positions):
+            visibility_times = _visible_from(version_events, view, keys, group_rows, positions, cut)
+            visible_indexes = np.flatnonzero(visibility_times < NEVER)
+            group_keys = keys.take(pa.array(group_rows))
+            visible_events = version_events.take(pa.array(visible_indexes))
+            result = features_as_of(
+                view, visible_events, group_keys, known_from=visibility_times[visible_indexes]
+            )
+            order.append(group_rows)
             for name, column in result.columns.items():
                 values[name].append(column)
-                errors[name].append(result.errors.get(name, np.zeros(len(part), dtype=bool)))
+                errors[name].append(result.errors.get(name, np.zeros(len(group_rows), dtype=bool)))
     indexes = pa.array(np.argsort(np.concatenate(order)))
     columns = {
         n: pa.chunked_array(parts).combine_chunks().take(indexes) for n, parts in values.items()
@@ -258,22 +270,22 @@ def features_at_positions(
     return AsOf(columns, {name: mask for name, mask in masks.items() if mask.any()})
 
 
-def compare(column: str, logged: LoggedRows, recomputed: pa.ChunkedArray) -> Comparison:
+def compare(column: str, logged_rows: LoggedRows, recomputed_values: pa.ChunkedArray) -> Comparison:
     """Compares one output column. Floats must be equal to the last bit; NaN equals NaN."""
-    mask = pa.array(logged.checked[column])
-    served = logged.values[column].filter(mask)
-    expected = recomputed.combine_chunks().cast(served.type).filter(mask)
-    served_null, recomputed_null = _null_mask(served), _null_mask(expected)
+    mask = pa.array(logged_rows.checked[column])
+    served_values = logged_rows.values[column].filter(mask)
+    expected_values = recomputed_values.combine_chunks().cast(served_values.type).filter(mask)
+    served_null, recomputed_null = _null_mask(served_values), _null_mask(expected_values)
     both_valid = ~served_null & ~recomputed_null
-    different = both_valid & ~_equal(served, expected)
+    is_different = both_valid & ~_equal(served_values, expected_values)
     return Comparison(
         column=column,
-        rows=len(served),
+        rows=len(served_values),
         both_null=int((served_null & recomputed_null).sum()),
         served_null=int((served_null & ~recomputed_null).sum()),
         recomputed_null=int((~served_null & recomputed_null).sum()),
-        different=int(different.sum()),
-        smape=_smape(served, expected, both_valid),
+        different=int(is_different.sum()),
+        smape=_smape(served_values, expected_values, both_valid),
     )
 
 
@@ -289,33 +301,33 @@ def _monotonic_groups(
 
     Positions can only move backward with caching or multiple replicas.
     """
-    at = numbers_of(keys.column("__as_of").combine_chunks())
+    request_times = numbers_of(keys.column("__as_of").combine_chunks())
     entities = [*zip(*(keys.column(name).to_pylist() for name in view.key_columns), strict=True)]
     chains: dict[tuple[Any, ...], list[tuple[int, tuple[int, ...]]]] = {}
     groups: dict[int, list[int]] = {}
-    for row in sorted(rows.tolist(), key=lambda r: (at[r], positions[r].offsets)):
-        ends = chains.setdefault(entities[row], [])
-        groups.setdefault(_append_to_chain(ends, int(at[row]), positions[row].offsets), []).append(
-            row
-        )
+    for row in sorted(rows.tolist(), key=lambda r: (request_times[r], positions[r].offsets)):
+        chain_ends = chains.setdefault(entities[row], [])
+        groups.setdefault(
+            _append_to_chain(chain_ends, int(request_times[row]), positions[row].offsets), []
+        ).append(row)
     return [np.array(part, dtype=np.int64) for _, part in sorted(groups.items())]
 
 
 def _append_to_chain(
-    chain_ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]
+    chain_ends: list[tuple[int, tuple[int, ...]]], request_time: int, offsets: tuple[int, ...]
 ) -> int:
     """Assigns a row to a chain of non-decreasing positions and returns the chain's index.
 
     Starts a new chain if the row cannot extend an existing chain.
     """
     for index, (last_time, last_offsets) in enumerate(chain_ends):
-        is_later = at > last_time and all(
-            o >= b for o, b in zip(offsets, last_offsets, strict=True)
+        is_later = request_time > last_time and all(
+            offset >= last_offset for offset, last_offset in zip(offsets, last_offsets, strict=True)
         )
-        if is_later or (at == last_time and offsets == last_offsets):
-            chain_ends[index] = (at, offsets)
+        if is_later or (request_time == last_time and offsets == last_offsets):
+            chain_ends[index] = (request_time, offsets)
             return index
-    chain_ends.append((at, offsets))
+    chain_ends.append((request_time, offsets))
     return len(chain_ends) - 1
 
 
@@ -337,30 +349,40 @@ def _visible_from(
     ]
     event_keys = [events.column(name).combine_chunks() for name in view.view.entity.keys]
     row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
-    at = numbers_of(keys.column("__as_of").combine_chunks())[rows]
-    order = np.lexsort((at, row_codes))
+    request_times = numbers_of(keys.column("__as_of").combine_chunks())[rows]
+    order = np.lexsort((request_times, row_codes))
     visible_from = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
     is_head = micros(events.column(view.view.source.available_at)) >= cut
-    partition = numbers_of(events.column(PARTITION).combine_chunks())
+    event_partitions = numbers_of(events.column(PARTITION).combine_chunks())
     offset = numbers_of(events.column(OFFSET).combine_chunks())
-    for number in np.unique(partition[is_head]):
-        part = is_head & (partition == number)
-        ends = np.array([offset_of(positions[r], int(number)) for r in rows[order]], dtype=np.int64)
-        visible_from[part] = _first_visible_times(
-            row_codes[order], ends, at[order], event_codes[part], offset[part]
+    for partition in np.unique(event_partitions[is_head]):
+        in_partition = is_head & (event_partitions == partition)
+        end_offsets = np.array(
+            [offset_of(positions[r], int(partition)) for r in rows[order]], dtype=np.int64
+        )
+        visible_from[in_partition] = _first_visible_times(
+            row_codes[order],
+            end_offsets,
+            request_times[order],
+            event_codes[in_partition],
+            offset[in_partition],
         )
     return visible_from
 
 
 def _first_visible_times(
-    codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: Ints
+    codes: Ints, end_offsets: Ints, request_times: Ints, event_codes: Ints, event_offsets: Ints
 ) -> Ints:
     """Returns, per event, the timestamp just before the first request that could see it."""
-    stride = int(max(ends.max(initial=0), offset.max(initial=0))) + 2
-    indexes = np.searchsorted(codes * stride + ends, event_codes * stride + offset, "right")
-    safe = np.minimum(indexes, len(codes) - 1)
-    is_visible = (indexes < len(codes)) & (codes[safe] == event_codes) & (event_codes >= 0)
-    return np.where(is_visible, at[safe] - 1, NEVER)
+    stride = int(max(end_offsets.max(initial=0), event_offsets.max(initial=0))) + 2
+    indexes = np.searchsorted(
+        codes * stride + end_offsets, event_codes * stride + event_offsets, "right"
+    )
+    clamped_indexes = np.minimum(indexes, len(codes) - 1)
+    is_visible = (
+        (indexes < len(codes)) & (codes[clamped_indexes] == event_codes) & (event_codes >= 0)
+    )
+    return np.where(is_visible, request_times[clamped_indexes] - 1, NEVER)
 
 
 def _null_mask(column: pa.Array) -> Mask:
@@ -371,21 +393,23 @@ def _equal(a: pa.Array, b: pa.Array) -> Mask:
     if pa.types.is_nested(a.type):
         pairs = zip(a.to_pylist(), b.to_pylist(), strict=True)
         return np.array([repr(x) == repr(y) for x, y in pairs], dtype=bool)
-    equal = pc.fill_null(pc.equal(a, b), False)
+    is_equal = pc.fill_null(pc.equal(a, b), False)
     if pa.types.is_floating(a.type):
         both_nan = pc.and_(pc.fill_null(pc.is_nan(a), False), pc.fill_null(pc.is_nan(b), False))
-        equal = pc.or_(equal, both_nan)
-    return np.asarray(equal.to_numpy(zero_copy_only=False))
+        is_equal = pc.or_(is_equal, both_nan)
+    return np.asarray(is_equal.to_numpy(zero_copy_only=False))
 
 
-def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
+def _smape(a: pa.Array, b: pa.Array, both_valid: Mask) -> float:
     """Returns the symmetric mean absolute percentage error (0 to 2), or 0 if non-numeric.
 
     If only one of two values is finite, their error is 2.
     """
-    if not (pa.types.is_floating(a.type) or pa.types.is_integer(a.type)) or not both.any():
+    if not (pa.types.is_floating(a.type) or pa.types.is_integer(a.type)) or not both_valid.any():
         return 0.0
-    x, y = (pc.cast(c.filter(pa.array(both)), pa.float64(), safe=False).to_numpy() for c in (a, b))
+    x, y = (
+        pc.cast(c.filter(pa.array(both_valid)), pa.float64(), safe=False).to_numpy() for c in (a, b)
+    )
     terms = np.where((x == y) | (np.isnan(x) & np.isnan(y)), 0.0, 2.0)
     # Halved, so that the sum cannot overflow.
     is_finite = np.isfinite(x) & np.isfinite(y)
@@ -395,31 +419,31 @@ def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
     return float(terms.mean())
 
 
-def comparable_rows(plan: ServicePlan, lake: Lake, logged: LoggedRows, now: int) -> LoggedRows:
+def comparable_rows(plan: ServicePlan, lake: Lake, logged_rows: LoggedRows, now: int) -> LoggedRows:
     """Excludes served rows from the consistency check if they can no longer be recomputed.
 
     A row is excluded if source events were replaced after its view was materialized, or if its
     windows extend beyond the source's retention at ``now`` (UTC µs).
     """
-    is_in_lake = np.ones(logged.spine.num_rows, dtype=bool)
+    is_in_lake = np.ones(logged_rows.spine.num_rows, dtype=bool)
     for view in plan.views:
-        is_in_lake &= _is_unchanged(view, lake, logged) & _is_retained(view, logged, now)
-    checked = {name: mask & is_in_lake for name, mask in logged.checked.items()}
-    return replace(logged, checked=checked)
+        is_in_lake &= _is_unchanged(view, lake, logged_rows) & _is_retained(view, logged_rows, now)
+    comparable_masks = {name: mask & is_in_lake for name, mask in logged_rows.checked.items()}
+    return replace(logged_rows, checked=comparable_masks)
 
 
-def _is_unchanged(view: ViewPlan, lake: Lake, logged: LoggedRows) -> Mask:
+def _is_unchanged(view: ViewPlan, lake: Lake, logged_rows: LoggedRows) -> Mask:
     if view.view.source.at is not None:  # nothing records which of its rows were replaced
-        return np.ones(logged.spine.num_rows, dtype=bool)
-    replaced = int(lake.describe(view.view.source.table).summary.get(REPLACED_AT_KEY, _MIN_TIME))
-    positions = logged.positions[view.role]
-    return np.array([p.cut > replaced or p == NOWHERE for p in positions], dtype=bool)
+        return np.ones(logged_rows.spine.num_rows, dtype=bool)
+    replaced_at = int(lake.describe(view.view.source.table).summary.get(REPLACED_AT_KEY, _MIN_TIME))
+    positions = logged_rows.positions[view.role]
+    return np.array([p.cut > replaced_at or p == NOWHERE for p in positions], dtype=bool)
 
 
-def _is_retained(view: ViewPlan, logged: LoggedRows, now: int) -> Mask:
-    at, retention = micros(logged.spine.column(AT)), view.view.source.keep
+def _is_retained(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
+    request_times, retention = micros(logged_rows.spine.column(AT)), view.view.source.keep
     if retention is None:
-        return np.ones(len(at), dtype=bool)
+        return np.ones(len(request_times), dtype=bool)
     windows = [a.window for a in view.aggregations.values() if a.window is not None]
     lookback = max((window + hop_of(window, view.view.hop) for window in windows), default=0)
-    return np.asarray(at - lookback >= (now - retention) // DAY * DAY)
+    return np.asarray(request_times - lookback >= (now - retention) // DAY * DAY)

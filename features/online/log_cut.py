@@ -14,22 +14,26 @@ from tondo.features.offline.lake import OFFSET, PARTITION
 
 def events_for_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
     """Returns the tail and head events for a cut, deduplicated by id; tail events take priority."""
-    available = micros(events.column(source.available_at))
-    tail = valid_events(events.filter(pa.array(available < cut)), source)
-    streamed = events.column(OFFSET).is_valid().to_numpy()
-    head = events.filter(pa.array((available >= cut) & streamed))
+    available_times = micros(events.column(source.available_at))
+    tail_events = valid_events(events.filter(pa.array(available_times < cut)), source)
+    is_streamed = events.column(OFFSET).is_valid().to_numpy()
+    head_events = events.filter(pa.array((available_times >= cut) & is_streamed))
     if source.event_id is not None:
-        ids = event_ids(tail, source).drop_null()
-        head = head.filter(pc.invert(pc.is_in(event_ids(head, source), value_set=ids)))
-        head = _deduplicate_head(head, source)
-    return pa.concat_tables([tail, head])
+        tail_ids = event_ids(tail_events, source).drop_null()
+        head_events = head_events.filter(
+            pc.invert(pc.is_in(event_ids(head_events, source), value_set=tail_ids))
+        )
+        head_events = _deduplicate_head(head_events, source)
+    return pa.concat_tables([tail_events, head_events])
 
 
-def _deduplicate_head(head: pa.Table, source: Source) -> pa.Table:
+def _deduplicate_head(head_events: pa.Table, source: Source) -> pa.Table:
     """Deduplicates head events like the stream does: the first in log order wins."""
-    codes = id_codes(event_ids(head, source))
-    log_positions = [numbers_of(head.column(name).combine_chunks()) for name in (OFFSET, PARTITION)]
+    codes = id_codes(event_ids(head_events, source))
+    log_positions = [
+        numbers_of(head_events.column(name).combine_chunks()) for name in (OFFSET, PARTITION)
+    ]
     order = np.lexsort((*log_positions, codes))
     is_first = np.ones(len(order), dtype=bool)
     is_first[1:] = (np.diff(codes[order]) != 0) | (codes[order][1:] < 0)
-    return head.take(pa.array(np.sort(order[is_first])))
+    return head_events.take(pa.array(np.sort(order[is_first])))

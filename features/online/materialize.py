@@ -78,17 +78,17 @@ def materialize(
         )
     source = view.source
     snapshot = events_of(source, lake).latest()
-    number = max((v.number for v in store.versions(view_id(view))), default=0) + 1
-    partitions = 0 if source.stream is None else source.partitions
-    version = Version(view_id(view), number, cut, partitions, snapshot)
+    version_number = max((v.number for v in store.versions(view_id(view))), default=0) + 1
+    partition_count = 0 if source.stream is None else source.partitions
+    version = Version(view_id(view), version_number, cut, partition_count, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
-        skipped = _count_file_only_events(view, lake, snapshot, cut) if partitions else 0
+        skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0
         with scratch_in(scratch) as folder:
             run = run or thread_runner(progress, job="materialize")
             cells = cells_before(view, lake, snapshot, cut, folder, run, progress)
             keys = store.write_tail(version, inspect(cells))
-        if start_heads is not None and partitions:
+        if start_heads is not None and partition_count:
             start_heads(version)
         try:
             store.publish(version)
@@ -100,7 +100,7 @@ def materialize(
             ) from None
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
-    return MaterializeOutcome(version, keys, skipped)
+    return MaterializeOutcome(version, keys, skipped_count)
 
 
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
@@ -108,17 +108,17 @@ def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: i
     source = view.source
     names = (source.event_time, source.available_at, *source.id_columns, OFFSET)
     columns = tuple(dict.fromkeys(names))
-    since = [Condition(source.available_at, ">=", cut)]
+    cut_filter = [Condition(source.available_at, ">=", cut)]
 
-    def events(are_streamed: bool) -> Iterator[pa.Table]:
-        for piece in LakeEvents(lake, source.table).pieces(snapshot, columns, since):
-            streamed = pc.is_valid(piece.column(OFFSET))
-            yield piece.filter(streamed if are_streamed else pc.invert(streamed))
+    def read_events(are_streamed: bool) -> Iterator[pa.Table]:
+        for chunk in LakeEvents(lake, source.table).pieces(snapshot, columns, cut_filter):
+            has_offset = pc.is_valid(chunk.column(OFFSET))
+            yield chunk.filter(has_offset if are_streamed else pc.invert(has_offset))
 
-    file_events = valid_events(pa.concat_tables(events(are_streamed=False)), source)
+    file_events = valid_events(pa.concat_tables(read_events(are_streamed=False)), source)
     if source.id_columns and file_events.num_rows:
-        for piece in events(are_streamed=True):
-            streamed_ids = event_ids(piece, source).drop_null()
+        for chunk in read_events(are_streamed=True):
+            streamed_ids = event_ids(chunk, source).drop_null()
             is_streamed = pc.is_in(event_ids(file_events, source), value_set=streamed_ids)
             file_events = file_events.filter(pc.invert(is_streamed))
     return int(file_events.num_rows)
@@ -133,8 +133,8 @@ def chunks_before(
     """
     input_columns = view.columns_read()
     columns = tuple(dict.fromkeys((*input_columns, *view.source.deciding_columns(input_columns))))
-    available = Condition(view.source.available_at, "<", cut)
-    return events_of(view.source, lake).pieces(snapshot, columns, [available, *where])
+    cut_condition = Condition(view.source.available_at, "<", cut)
+    return events_of(view.source, lake).pieces(snapshot, columns, [cut_condition, *where])
 
 
 def cells_before(
@@ -143,15 +143,17 @@ def cells_before(
     snapshot: int,
     cut: int,
     folder: str,
-    run: Runner,
+    runner: Runner,
     progress: ProgressCallback | None = None,
 ) -> Iterator[Cell]:
     """Yields a cell for each entity with events before the cut (UTC µs), sorted by key."""
     blocks = rechunk_tables(chunks_before(view, lake, snapshot, cut))
-    first, second = next(blocks), next(blocks, None)
-    if second is None:
-        return tail_cells(view, valid_events(first, view.source), cut, progress)
-    return staged_cells(view, itertools.chain([first, second], blocks), cut, folder, run)
+    first_block, second_block = next(blocks), next(blocks, None)
+    if second_block is None:
+        return tail_cells(view, valid_events(first_block, view.source), cut, progress)
+    return staged_cells(
+        view, itertools.chain([first_block, second_block], blocks), cut, folder, runner
+    )
 
 
 def entity_events(
@@ -164,8 +166,10 @@ def entity_events(
     source = view.source
     if None in key:
         return pa.concat_tables(chunks_before(view, lake, 0, cut))
-    where = [Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)]
-    events = pa.concat_tables(chunks_before(view, lake, snapshot, cut, where))
+    key_conditions = [
+        Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)
+    ]
+    events = pa.concat_tables(chunks_before(view, lake, snapshot, cut, key_conditions))
     if not source.id_columns:
         return valid_events(events, source)
     ids = event_ids(events, source)
@@ -174,8 +178,8 @@ def entity_events(
         return valid_events(events, source)
     # Only one event per id counts, and it may belong to another entity.
     duplicates = (
-        piece.filter(pc.is_in(event_ids(piece, source), value_set=unique_ids))
-        for piece in chunks_before(view, lake, snapshot, cut)
+        chunk.filter(pc.is_in(event_ids(chunk, source), value_set=unique_ids))
+        for chunk in chunks_before(view, lake, snapshot, cut)
     )
     candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
-    return filter_rows(valid_events(candidates, source), where)
+    return filter_rows(valid_events(candidates, source), key_conditions)

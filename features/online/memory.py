@@ -64,8 +64,8 @@ class MemoryStore(OnlineStore):
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
         with self._lock:
-            pieces = [self._pieces[n] for n in catalog.files(self._entries.get(view, ()))]
-            return sum(piece.pop(key, None) is not None for piece in pieces for key in set(keys))
+            parts = [self._pieces[n] for n in catalog.files(self._entries.get(view, ()))]
+            return sum(part.pop(key, None) is not None for part in parts for key in set(keys))
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple: erasure leaves no residual data."""
@@ -75,21 +75,24 @@ class MemoryStore(OnlineStore):
         with self._lock:
             self._change(version.view, lambda entries: catalog.without_version(entries, version))
 
-    def _change(self, view: str, change: Callable[[Entries], Entries]) -> None:
-        before = self._entries.get(view, ())
-        after = self._entries[view] = change(before)
-        for name in catalog.files(before) - catalog.files(after):
+    def _change(self, view: str, transform: Callable[[Entries], Entries]) -> None:
+        old_entries = self._entries.get(view, ())
+        new_entries = self._entries[view] = transform(old_entries)
+        for name in catalog.files(old_entries) - catalog.files(new_entries):
             del self._pieces[name]
 
-    def _find(self, view: str, key: bytes, at: int) -> EntityCells:
+    def _find(self, view: str, key: bytes, query_time: int) -> EntityCells:
         entries = self._entries.get(view, ())
-        version = catalog.version_at(catalog.published_versions(entries), at)
+        version = catalog.version_at(catalog.published_versions(entries), query_time)
         if version is None:
             return EntityCells()
-        entry, initial = catalog.entry_of(entries, version), Head(0, None, version.cut)
+        entry, initial_position = catalog.entry_of(entries, version), Head(0, None, version.cut)
         assert entry.tail is not None, "a published version must have a tail"
         tail = self._pieces[entry.tail.name].get(key)
         heads = tuple(self._pieces.get(name, {}).get(key) for name in entry.heads)
         return EntityCells(
-            version, tail, heads, tuple(self._positions.get(n, initial) for n in entry.heads)
+            version,
+            tail,
+            heads,
+            tuple(self._positions.get(n, initial_position) for n in entry.heads),
         )

@@ -29,17 +29,21 @@ _MAX_SNAPSHOT_AGE = 7 * DAY
 
 
 def snapshot_entry(
-    snapshot: OnlineReads, view: ViewReader, key: bytes, q: int
+    snapshot: OnlineReads, view: ViewReader, key: bytes, query_time: int
 ) -> CachedEntity | None:
-    """Reads an entity from the snapshot for query time ``q`` (µs); None if it is unavailable.
+    """Reads an entity from the snapshot for ``query_time`` (µs); None if it is unavailable.
 
-    Only a snapshot taken within the week before ``q`` is used.
+    Only a snapshot taken within the week before ``query_time`` is used.
     """
     with suppress(Unavailable, DamagedData):
-        (cells,) = snapshot.read([(view.id, key)], q)
+        (cells,) = snapshot.read([(view.id, key)], query_time)
         version = None if cells is None else cells.version
-        if cells is not None and version is not None and 0 <= q - version.cut <= _MAX_SNAPSHOT_AGE:
-            return view.decode(cells, q)
+        if (
+            cells is not None
+            and version is not None
+            and 0 <= query_time - version.cut <= _MAX_SNAPSHOT_AGE
+        ):
+            return view.decode(cells, query_time)
     return None
 
 
@@ -54,15 +58,18 @@ def mask_missed_windows(
     return [v if span >= outage_us else UNKNOWN for v, span in zip(values, spans, strict=True)]
 
 
-def snapshot_values(view: ViewReader, entry: CachedEntity, q: int) -> Sequence[ValueAndState]:
-    """Returns an entity's values as of the snapshot, applying TTL expiry as of ``q``."""
+def snapshot_values(
+    view: ViewReader, entry: CachedEntity, query_time: int
+) -> Sequence[ValueAndState]:
+    """Returns an entity's values as of the snapshot, applying TTL expiry as of ``query_time``."""
     try:
-        at_snapshot = view.values(entry, max(entry.floor + 1, entry.through))
-        at_query = view.values(entry, q)
+        values_at_snapshot = view.values(entry, max(entry.floor + 1, entry.through))
+        values_at_query = view.values(entry, query_time)
     except DamagedData:
         return view.unknown
     return [
-        new if new[1] == "expired" else old for old, new in zip(at_snapshot, at_query, strict=True)
+        query_value if query_value[1] == "expired" else snapshot_value
+        for snapshot_value, query_value in zip(values_at_snapshot, values_at_query, strict=True)
     ]
 
 
@@ -78,9 +85,9 @@ class Substitution:
 
     def __init__(self, plan: ServicePlan, windows: Sequence[Mapping[str, int]]) -> None:
         self._default_when_stale = plan.on_stale == "default"
-        views, spans = _dependencies(plan, windows)
-        self._outputs = [(output.default, views[output.ref]) for output in plan.outputs]
-        self._spans = [spans.get(output.ref, {}) for output in plan.outputs]
+        view_masks, window_spans = _dependencies(plan, windows)
+        self._outputs = [(output.default, view_masks[output.ref]) for output in plan.outputs]
+        self._spans = [window_spans.get(output.ref, {}) for output in plan.outputs]
 
     def replace(
         self,
@@ -98,14 +105,14 @@ class Substitution:
         maps a view's index to the time (µs) since its last update, if that may exceed a window.
         """
         substitutes = []
-        for index, (default, views) in enumerate(self._outputs):
+        for index, (default, view_mask) in enumerate(self._outputs):
             substitute = "none"
-            if views & old and states[index] != "error":
+            if view_mask & old and states[index] != "error":
                 substitute = "snapshot"
-            elif views & late and states[index] != "error":
+            elif view_mask & late and states[index] != "error":
                 substitute = self._apply_stale_policy(index, values, states, default)
             elif states[index] != "error" and (
-                views & overdue or (unheard and self._has_missed_window(index, unheard))
+                view_mask & overdue or (unheard and self._has_missed_window(index, unheard))
             ):
                 substitute = "stale"
             elif states[index] == "error" and default is not None:
@@ -136,19 +143,25 @@ def _dependencies(
 
     Each result contains a bitmask of those views and the shortest window used from each view.
     """
-    views = {f"{v.role}:{name}": 1 << j for j, v in enumerate(plan.views) for name in v.dtypes}
-    spans = {
-        f"{view.role}:{name}": {j: span}
-        for j, (view, view_windows) in enumerate(zip(plan.views, windows, strict=True))
+    view_masks = {
+        f"{v.role}:{name}": 1 << view_index
+        for view_index, v in enumerate(plan.views)
+        for name in v.dtypes
+    }
+    window_spans = {
+        f"{view.role}:{name}": {view_index: span}
+        for view_index, (view, view_windows) in enumerate(zip(plan.views, windows, strict=True))
         for name, span in view_windows.items()
     }
     for request in plan.requests:
         for feature, expr in request.derived:
             ref = f"{request.view.name}:{feature}"
-            views[ref], spans[ref] = 0, {}
+            view_masks[ref], window_spans[ref] = 0, {}
             for name in read_features(expr):
                 input_ref = name if ":" in name else f"{request.view.name}:{name}"
-                views[ref] |= views[input_ref]
-                for j, span in spans.get(input_ref, {}).items():
-                    spans[ref][j] = min(span, spans[ref].get(j, span))
-    return views, spans
+                view_masks[ref] |= view_masks[input_ref]
+                for view_index, span in window_spans.get(input_ref, {}).items():
+                    window_spans[ref][view_index] = min(
+                        span, window_spans[ref].get(view_index, span)
+                    )
+    return view_masks, window_spans

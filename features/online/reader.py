@@ -74,8 +74,8 @@ class FeatureReader:
                 indexes[f"{view.role}:{name}"] = len(indexes)
         self._derived = request_features(plan.requests, indexes)
         self._split = build_splitter([indexes[output.ref] for output in plan.outputs])
-        spans = (min(view.windows.values(), default=FOREVER) for view in self._views)
-        self._spans = [max(span, MIN_SILENCE_US) for span in spans]
+        shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
+        self._spans = [max(span, MIN_SILENCE_US) for span in shortest_windows]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
         self._fresh_for = [min(span, max_staleness) for span in self._spans]
         self._substitution = Substitution(plan, [view.windows for view in self._views])
@@ -92,9 +92,9 @@ class FeatureReader:
             and self._batch_reader is not None
             and q.count(q[0]) == len(q)
         ):
-            now, at = clock_times[0], q[0]
+            now, query_time = clock_times[0], q[0]
             batch = self._batch_reader.read(
-                rows, at, lambda j, row: self._read_cached_view(j, row, now, at)
+                rows, query_time, lambda j, row: self._read_cached_view(j, row, now, query_time)
             )
             if batch is not None:
                 self._tiers[CACHED] += len(rows) * len(self._views)
@@ -111,91 +111,109 @@ class FeatureReader:
         return results  # type: ignore[return-value]
 
     def _read_cached(
-        self, rows: Sequence[Row], clock_times: Sequence[int], q: Sequence[int]
+        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
     ) -> list[Served | None]:
         """Returns the result for each row that is fresh in the cache, and None for other rows.
 
         Each entity is looked up only once for consecutive rows with the same query time.
         """
         results: list[Served | None] = []
-        by_entity: list[dict[object, ViewResult | None]] = []
+        results_by_view: list[dict[object, ViewResult | None]] = []
         previous_time = None
-        for row, now, at in zip(rows, clock_times, q, strict=True):
-            if at != previous_time:
-                by_entity, previous_time = [{} for _ in self._views], at
-            results.append(self._read_cached_row(row, now, at, by_entity))
+        for row, now, query_time in zip(rows, clock_times, query_times, strict=True):
+            if query_time != previous_time:
+                results_by_view, previous_time = [{} for _ in self._views], query_time
+            results.append(self._read_cached_row(row, now, query_time, results_by_view))
         return results
 
     def _read_cached_row(
-        self, row: Row, now: int, at: int, by_entity: list[dict[object, ViewResult | None]]
+        self,
+        row: Row,
+        now: int,
+        query_time: int,
+        results_by_view: list[dict[object, ViewResult | None]],
     ) -> Served | None:
         values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
-        for j, (view, parts) in enumerate(zip(self._views, by_entity, strict=True)):
+        for view_index, (view, results_by_entity) in enumerate(
+            zip(self._views, results_by_view, strict=True)
+        ):
             entity = view.entity(row)
-            if entity in parts:
-                part = parts[entity]
+            if entity in results_by_entity:
+                view_result = results_by_entity[entity]
             else:
-                part = parts[entity] = self._read_cached_view(j, row, now, at)
-            if part is None:
+                view_result = results_by_entity[entity] = self._read_cached_view(
+                    view_index, row, now, query_time
+                )
+            if view_result is None:
                 return None
-            view_values, positions[view.role], tiers[view.role] = part
+            view_values, positions[view.role], tiers[view.role] = view_result
             values += view_values
-        add_derived(values, self._derived, row, at)
+        add_derived(values, self._derived, row, query_time)
         outputs, states = self._split(values)
         if "error" in states:
             return None
-        return Served(outputs, states, self._no_substitutes.copy(), positions, at, tiers, True)
+        return Served(
+            outputs, states, self._no_substitutes.copy(), positions, query_time, tiers, True
+        )
 
-    def _read_cached_view(self, j: int, row: Row, now: int, at: int) -> ViewResult | None:
-        """Returns a view's cached values as of ``at``, or None if they are missing or stale."""
-        view = self._views[j]
+    def _read_cached_view(
+        self, view_index: int, row: Row, now: int, query_time: int
+    ) -> ViewResult | None:
+        """Returns a view's cached values as of ``query_time``, or None if missing or stale."""
+        view = self._views[view_index]
         key = view.key(row)
-        entry = None if key is None else self._cache.fresh((j, key), now, at)
-        if entry is None or at - entry.through > self._fresh_for[j]:
+        entry = None if key is None else self._cache.fresh((view_index, key), now, query_time)
+        if entry is None or query_time - entry.through > self._fresh_for[view_index]:
             return None
-        return self._view_values(view, entry, at), entry.position, ("L1", _age(entry, now))
+        return self._view_values(view, entry, query_time), entry.position, ("L1", _age(entry, now))
 
     def _load_entries(
-        self, rows: Sequence[Row], clock_times: Sequence[int], q: Sequence[int]
+        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
     ) -> list[Entries]:
         """Loads the entries for each row and view. Null keys and unavailable data yield None."""
-        fresh = self._cache.fresh
+        get_fresh = self._cache.fresh
         entries: list[Entries] = []
-        missing: dict[int, list[tuple[int, int, bytes]]] = {}
-        for i, (row, now, at) in enumerate(zip(rows, clock_times, q, strict=True)):
+        lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
+        for i, (row, now, query_time) in enumerate(
+            zip(rows, clock_times, query_times, strict=True)
+        ):
             row_entries: Entries = []
-            for j, view in enumerate(self._views):
+            for view_index, view in enumerate(self._views):
                 key = view.key(row)
-                entry = None if key is None else fresh((j, key), now, at)
+                entry = None if key is None else get_fresh((view_index, key), now, query_time)
                 row_entries.append((entry, CACHED))
                 if entry is None and key is not None:
-                    missing.setdefault(at, []).append((i, j, key))
+                    lookups_by_time.setdefault(query_time, []).append((i, view_index, key))
             entries.append(row_entries)
-        for at, lookups in missing.items():
-            self._fetch(lookups, at, clock_times, entries)
+        for query_time, lookups in lookups_by_time.items():
+            self._fetch(lookups, query_time, clock_times, entries)
         return entries
 
     def _fetch(
         self,
         lookups: list[tuple[int, int, bytes]],
-        at: int,
+        query_time: int,
         clock_times: Sequence[int],
         entries: list[Entries],
     ) -> None:
-        cells = {(self._views[j].id, key): None for _, j, key in lookups}
+        entity_keys = {(self._views[view_index].id, key): None for _, view_index, key in lookups}
         results: Mapping[tuple[str, bytes], EntityCells | None] = {}
         with suppress(Unavailable):
-            self._record_versions({j for _, j, _ in lookups})
-            results = self._read_store(list(cells), at)
-        by_entity: dict[tuple[int, bytes], CachedEntity | None] = {}
-        for i, j, key in lookups:
-            if (j, key) not in by_entity:
-                result = results.get((self._views[j].id, key))
-                by_entity[j, key] = self._opened(j, key, result, clock_times[i])
-            entry = by_entity[j, key]
-            entries[i][j] = (entry, FETCHED) if entry else self._fallback_entry(j, key, at)
+            self._record_versions({view_index for _, view_index, _ in lookups})
+            results = self._read_store(list(entity_keys), query_time)
+        entries_by_entity: dict[tuple[int, bytes], CachedEntity | None] = {}
+        for i, view_index, key in lookups:
+            if (view_index, key) not in entries_by_entity:
+                result = results.get((self._views[view_index].id, key))
+                entries_by_entity[view_index, key] = self._opened(
+                    view_index, key, result, clock_times[i]
+                )
+            entry = entries_by_entity[view_index, key]
+            entries[i][view_index] = (
+                (entry, FETCHED) if entry else self._fallback_entry(view_index, key, query_time)
+            )
 
     def _record_versions(self, views: Iterable[int]) -> None:
         """Records each view's current version in the cache.
@@ -203,85 +221,103 @@ class FeatureReader:
         This is needed during a replay, where reads may return the previous version.
         """
         if self._cache.is_used and self._is_replay:
-            for j in views:
-                for version in self._store.versions(self._views[j].id)[:1]:
-                    self._cache.see(j, version)
+            for view_index in views:
+                for version in self._store.versions(self._views[view_index].id)[:1]:
+                    self._cache.see(view_index, version)
 
     def _read_store(
-        self, cells: list[tuple[str, bytes]], at: int
+        self, entity_keys: list[tuple[str, bytes]], query_time: int
     ) -> dict[tuple[str, bytes], EntityCells | None]:
         """Reads cells from the store, omitting damaged ones so that they do not fail the batch."""
         try:
-            return dict(zip(cells, self._store.read(cells, at), strict=True))
+            return dict(zip(entity_keys, self._store.read(entity_keys, query_time), strict=True))
         except DamagedData:
-            single_reads = (self._read_store([cell], at) for cell in cells if len(cells) > 1)
-            return {cell: result for part in single_reads for cell, result in part.items()}
+            single_reads = (
+                self._read_store([entity_key], query_time)
+                for entity_key in entity_keys
+                if len(entity_keys) > 1
+            )
+            return {
+                entity_key: result for part in single_reads for entity_key, result in part.items()
+            }
 
     def _opened(
-        self, j: int, key: bytes, result: EntityCells | None, now: int
+        self, view_index: int, key: bytes, result: EntityCells | None, now: int
     ) -> CachedEntity | None:
         if result is None:
             return None
         try:
-            entry = self._views[j].decode(result, now)
+            entry = self._views[view_index].decode(result, now)
         except DamagedData:
             return None
         if result.version is not None:
             if not self._is_replay:
-                self._cache.see(j, result.version)
-            self._cache.put((j, key), entry, entry.through + self._fresh_for[j])
+                self._cache.see(view_index, result.version)
+            self._cache.put((view_index, key), entry, entry.through + self._fresh_for[view_index])
         return entry
 
-    def _fallback_entry(self, j: int, key: bytes, at: int) -> tuple[CachedEntity | None, str]:
+    def _fallback_entry(
+        self, view_index: int, key: bytes, query_time: int
+    ) -> tuple[CachedEntity | None, str]:
         """Returns a fallback entry and its tier, for use while the store is unavailable."""
-        entry = self._stale_entry((j, key), at)
-        if self._snapshot is None or (entry is not None and self._covers_all_windows(j, entry, at)):
+        entry = self._stale_entry((view_index, key), query_time)
+        if self._snapshot is None or (
+            entry is not None and self._covers_all_windows(view_index, entry, query_time)
+        ):
             return entry, OVERDUE
-        stored = outage.snapshot_entry(self._snapshot, self._views[j], key, at)
-        if stored is None:
+        stored_entry = outage.snapshot_entry(
+            self._snapshot, self._views[view_index], key, query_time
+        )
+        if stored_entry is None:
             return entry, OVERDUE
-        cached = self._cache.any((j, key))
-        if cached is None or max(cached.through, cached.floor) >= at:
-            return stored, SNAPSHOT
+        cached_entry = self._cache.any((view_index, key))
+        if cached_entry is None or max(cached_entry.through, cached_entry.floor) >= query_time:
+            return stored_entry, SNAPSHOT
         # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
-        return max(stored, cached, key=operator.attrgetter("through")), SNAPSHOT
+        return max(stored_entry, cached_entry, key=operator.attrgetter("through")), SNAPSHOT
 
-    def _stale_entry(self, key: tuple[int, bytes], q: int) -> CachedEntity | None:
+    def _stale_entry(self, key: tuple[int, bytes], query_time: int) -> CachedEntity | None:
         """Returns a cached entry that is recent enough to serve during an outage, or None."""
         entry = self._cache.any(key)
         if entry is None:
             return None
         if self._max_staleness is None:
-            return entry if q - entry.since <= outage.OUTAGE_GRACE_US else None
-        return entry if q - entry.through <= self._max_staleness else None
+            return entry if query_time - entry.since <= outage.OUTAGE_GRACE_US else None
+        return entry if query_time - entry.through <= self._max_staleness else None
 
-    def _covers_all_windows(self, j: int, entry: CachedEntity, q: int) -> bool:
+    def _covers_all_windows(self, view_index: int, entry: CachedEntity, query_time: int) -> bool:
         """Whether an expired entry is recent enough to have a value for every window."""
-        return self._max_staleness is not None or q - entry.since <= self._spans[j]
+        return (
+            self._max_staleness is not None or query_time - entry.since <= self._spans[view_index]
+        )
 
-    def _build_result(self, row: Row, q: int, now: int, entries: Entries) -> Served:
-        at = q if self._is_replay else self._effective_query_time(q, entries)
+    def _build_result(self, row: Row, query_time: int, now: int, entries: Entries) -> Served:
+        effective_time = (
+            query_time if self._is_replay else self._effective_query_time(query_time, entries)
+        )
         values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
         idle_times: dict[int, int] = {}
-        overdue = late = from_snapshot = 0
-        for j, (view, (entry, origin)) in enumerate(zip(self._views, entries, strict=True)):
+        overdue_mask = late_mask = snapshot_mask = 0
+        for view_index, (view, (entry, origin)) in enumerate(
+            zip(self._views, entries, strict=True)
+        ):
             if entry is None:
-                is_null = any(row[name] is None for name in view.keys)
-                values += view.null if is_null else view.unknown
-                self._tiers[UNKNOWN] += not is_null
+                has_null_key = any(row[name] is None for name in view.keys)
+                values += view.null if has_null_key else view.unknown
+                self._tiers[UNKNOWN] += not has_null_key
                 continue
             positions[view.role] = entry.position
             if origin is SNAPSHOT:
-                values += outage.snapshot_values(view, entry, at)
-                tiers[view.role] = (SNAPSHOT, at - entry.through)
-                from_snapshot |= 1 << j
+                values += outage.snapshot_values(view, entry, effective_time)
+                tiers[view.role] = (SNAPSHOT, effective_time - entry.through)
+                snapshot_mask |= 1 << view_index
                 continue
-            view_values = self._view_values(view, entry, at)
+            view_values = self._view_values(view, entry, effective_time)
             is_in_grace_period = origin is OVERDUE and self._max_staleness is None
             values += (
-                outage.mask_missed_windows(view, view_values, at - entry.since)
+                outage.mask_missed_windows(view, view_values, effective_time - entry.since)
                 if is_in_grace_period
                 else view_values
             )
@@ -289,44 +325,48 @@ class FeatureReader:
             if origin is FETCHED:
                 tier = entry.origin.tier if entry.origin else FETCHED
             tiers[view.role] = (tier, _age(entry, now))
-            overdue |= (origin is OVERDUE) << j
-            age = at - entry.through
-            if age > self._fresh_for[j]:
-                late |= self._is_late(entry, at) << j
-                if age > self._spans[j]:
-                    idle_times[j] = age
+            overdue_mask |= (origin is OVERDUE) << view_index
+            age = effective_time - entry.through
+            if age > self._fresh_for[view_index]:
+                late_mask |= self._is_late(entry, effective_time) << view_index
+                if age > self._spans[view_index]:
+                    idle_times[view_index] = age
         self._tiers.update(tier for tier, _ in tiers.values())
-        add_derived(values, self._derived, row, at)
+        add_derived(values, self._derived, row, effective_time)
         outputs, states = self._split(values)
-        if overdue or late or from_snapshot or idle_times or "error" in states:
+        if overdue_mask or late_mask or snapshot_mask or idle_times or "error" in states:
             substitutes = self._substitution.replace(
-                outputs, states, overdue, late, idle_times, from_snapshot
+                outputs, states, overdue_mask, late_mask, idle_times, snapshot_mask
             )
         else:
             substitutes = self._no_substitutes.copy()
-        return Served(outputs, states, substitutes, positions, at, tiers)
+        return Served(outputs, states, substitutes, positions, effective_time, tiers)
 
-    def _view_values(self, view: ViewReader, entry: CachedEntity, at: int) -> list[ValueAndState]:
+    def _view_values(
+        self, view: ViewReader, entry: CachedEntity, query_time: int
+    ) -> list[ValueAndState]:
         memo = entry.memo
-        if memo is not None and memo.begins <= at < memo.ends:
-            return view.with_time_dependent(memo.values, at)
-        if at <= entry.floor or not entry.is_published:
+        if memo is not None and memo.begins <= query_time < memo.ends:
+            return view.with_time_dependent(memo.values, query_time)
+        if query_time <= entry.floor or not entry.is_published:
             return view.unknown
         try:
-            return view.values(entry, at)
+            return view.values(entry, query_time)
         except DamagedData:
             return view.unknown
 
-    def _effective_query_time(self, q: int, entries: Entries) -> int:
+    def _effective_query_time(self, query_time: int, entries: Entries) -> int:
         """Returns the query time, advanced past the newest head event if necessary."""
-        newest = max([entry.newest for entry, _ in entries if entry is not None], default=NEVER)
-        return max(q, newest + 1)
+        newest_time = max(
+            [entry.newest for entry, _ in entries if entry is not None], default=NEVER
+        )
+        return max(query_time, newest_time + 1)
 
-    def _is_late(self, entry: CachedEntity, at: int) -> bool:
+    def _is_late(self, entry: CachedEntity, query_time: int) -> bool:
         """Whether an entry's watermark lags by more than the service's ``max_staleness``."""
         if self._max_staleness is None or not entry.is_published:
             return False
-        return at - entry.through > self._max_staleness
+        return query_time - entry.through > self._max_staleness
 
 
 def _age(entry: CachedEntity, now: int) -> int:
@@ -374,21 +414,21 @@ class BatchFeatureReader:
     ) -> OutputGroup | None:
         view, selector = self._views[view_index]
         entities = [*map(view.entity, rows)]
-        distinct = dict(zip(entities, rows, strict=True))
+        row_by_entity = dict(zip(entities, rows, strict=True))
         results = []
-        for row in distinct.values():
-            part = look_up(view_index, row)
-            if part is None or (result := selector.of(*part)) is None:
+        for row in row_by_entity.values():
+            view_result = look_up(view_index, row)
+            if view_result is None or (result := selector.of(*view_result)) is None:
                 return None
             results.append(result)
-        indexes = {entity: index for index, entity in enumerate(distinct)}
+        indexes = {entity: index for index, entity in enumerate(row_by_entity)}
         return OutputGroup(
             view.role, selector.outputs, results, [indexes[entity] for entity in entities]
         )
 
-    def _request_outputs(self, row: Row, at: int) -> EntityOutputs | None:
+    def _request_outputs(self, row: Row, query_time: int) -> EntityOutputs | None:
         values: list[ValueAndState] = []
-        add_derived(values, self._derived, row, at)
+        add_derived(values, self._derived, row, query_time)
         return self._computed.of(values)
 
 
@@ -396,11 +436,11 @@ class _OutputSelector:
     """Selects a plan's outputs from a list of values, given the index of each ``role:feature``."""
 
     def __init__(self, plan: ServicePlan, indexes: Mapping[str, int]) -> None:
-        by_output = {
-            n: indexes[out.ref] for n, out in enumerate(plan.outputs) if out.ref in indexes
+        value_index_by_output = {
+            n: indexes[output.ref] for n, output in enumerate(plan.outputs) if output.ref in indexes
         }
-        self.outputs = tuple(by_output)
-        self._split = build_splitter([*by_output.values()])
+        self.outputs = tuple(value_index_by_output)
+        self._split = build_splitter([*value_index_by_output.values()])
 
     def of(
         self,

@@ -35,8 +35,8 @@ def pack_head(head: Head) -> bytes:
 
 def unpack_head(raw: bytes) -> Head:
     """Decodes a head position encoded by ``pack_head``."""
-    offset, through, has_newest, newest = _HEAD.unpack(raw)
-    return Head(offset, newest if has_newest else None, through)
+    offset, watermark, has_newest, newest_time = _HEAD.unpack(raw)
+    return Head(offset, newest_time if has_newest else None, watermark)
 
 
 def damage_error(description: str) -> DamagedData:

@@ -72,7 +72,7 @@ class OutputGroup:
     def part(self, rows: slice) -> OutputGroup:
         """Returns a copy restricted to a slice of rows and the entities that they reference."""
         indexes = self.places[rows]
-        new_indexes = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
+        new_indexes = {index: new_index for new_index, index in enumerate(dict.fromkeys(indexes))}
         entities = [self.entities[index] for index in new_indexes]
         return OutputGroup(
             self.role, self.outputs, entities, [new_indexes[index] for index in indexes]

@@ -105,7 +105,7 @@ def rechunk_tables(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
 
 
 def staged_cells(
-    view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: ExchangePath, run: Runner
+    view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: ExchangePath, runner: Runner
 ) -> Iterator[Cell]:
     """Computes tail cells from events that do not fit in memory.
 
@@ -115,20 +115,22 @@ def staged_cells(
     """
     source, keys = view.source, view.entity.keys
     if source.id_columns:  # deduplication needs all events with the same id together
-        by_id = _spill_to_buckets(
+        id_buckets = _spill_to_buckets(
             blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS)
         )
-        blocks = rechunk_tables(read_partition(by_id.files, bucket) for bucket in range(_BUCKETS))
+        blocks = rechunk_tables(
+            read_partition(id_buckets.files, bucket) for bucket in range(_BUCKETS)
+        )
     valid_blocks = (_drop_null_keys(valid_events(rows, source), keys) for rows in blocks)
     events = _spill_to_buckets(
         valid_blocks, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS)
     )
-    parts = [
+    tasks = [
         TailPart(view, events.files, buckets, cut, f"{folder}/cells-{buckets.start}.arrow")
         for buckets in _task_ranges(events.rows)
     ]
-    run("entities", write_cells, parts)
-    return heapq.merge(*(_read_cells(part.result) for part in parts))
+    runner("entities", write_cells, tasks)
+    return heapq.merge(*(_read_cells(task.result) for task in tasks))
 
 
 def write_cells(task: TailPart) -> None:
@@ -149,21 +151,21 @@ def _spill_to_buckets(
     blocks: Iterable[pa.Table],
     folder: ExchangePath,
     name: str,
-    bucket: Callable[[pa.Table], npt.NDArray[np.int64]],
+    assign_buckets: Callable[[pa.Table], npt.NDArray[np.int64]],
 ) -> BucketFiles:
     files, rows = [], np.zeros(_BUCKETS, np.int64)
-    for number, block in enumerate(blocks):
-        files.append(f"{folder}/{name}-{number}.arrow")
-        rows += write_split(files[-1], block, bucket(block), _BUCKETS)
+    for block_index, block in enumerate(blocks):
+        files.append(f"{folder}/{name}-{block_index}.arrow")
+        rows += write_split(files[-1], block, assign_buckets(block), _BUCKETS)
     return BucketFiles(tuple(files), rows.tolist())
 
 
-def _task_ranges(rows: Sequence[int]) -> Iterator[range]:
+def _task_ranges(row_counts: Sequence[int]) -> Iterator[range]:
     """Splits the buckets into contiguous ranges, one per task."""
     start = total = 0
-    for end, count in enumerate(rows, 1):
+    for end, count in enumerate(row_counts, 1):
         total += count
-        if total >= _TASK_ROWS or end == len(rows):
+        if total >= _TASK_ROWS or end == len(row_counts):
             yield range(start, end)
             start, total = end, 0
 
@@ -182,6 +184,6 @@ def _cells_to_table(cells: Sequence[Cell]) -> pa.Table:
 
 def _read_cells(path: str) -> Iterator[Cell]:
     reader = open_exchange(path)
-    for number in range(reader.num_record_batches):
-        keys, cells = (column.to_pylist() for column in reader.get_batch(number).columns)
+    for batch_index in range(reader.num_record_batches):
+        keys, cells = (column.to_pylist() for column in reader.get_batch(batch_index).columns)
         yield from zip(keys, cells, strict=True)

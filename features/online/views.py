@@ -59,10 +59,12 @@ class ViewReader:
         self._ttl = plan.view.ttl
         indexes = [i for i, slot in enumerate(self._slots) if slot.name in plan.aggregations]
         groups = _group_readers(self._slots, indexes)
-        windowed = [group for group in groups if group.window]
-        self._windows = [(group.window, group.hop, group) for group in windowed]
+        windowed_groups = [group for group in groups if group.window]
+        self._windows = [(group.window, group.hop, group) for group in windowed_groups]
         self._unwindowed = [group for group in groups if not group.window]
-        members = chain.from_iterable(group.members for group in (*windowed, *self._unwindowed))
+        members = chain.from_iterable(
+            group.members for group in (*windowed_groups, *self._unwindowed)
+        )
         self._ordered = [(index, self._slots[index]) for index in members]
         self.windows = {slot.name: slot.window for _, slot in self._ordered if slot.window}
         self._order_derived([slot.name for _, slot in self._ordered], plan)
@@ -73,7 +75,7 @@ class ViewReader:
         self._absent = self._add_time_independent([*aggregate(self._ordered, (), 0, None)])
 
     def _order_derived(self, names: list[str], plan: ViewPlan) -> None:
-        time_dependent = time_dependent_features(plan.derived)
+        time_dependent_names = time_dependent_features(plan.derived)
         indexes = {name: index for index, name in enumerate(names)}
         self._time_independent: list[DerivedEvaluator] = []
         self._time_dependent: list[DerivedEvaluator] = []
@@ -82,7 +84,7 @@ class ViewReader:
             (True, self._time_dependent),
         ):
             for name, expr in plan.derived:
-                if (name in time_dependent) == is_time_dependent:
+                if (name in time_dependent_names) == is_time_dependent:
                     features.append(DerivedEvaluator(expr, plan.schema, indexes))
                     indexes[name] = len(indexes)
         self.names = list(indexes)
@@ -97,73 +99,89 @@ class ViewReader:
             return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
         blobs = [result.tail, *result.heads]
         cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
-        position, newest, watermark = self._moment(version, result.positions)
-        return CachedEntity(cells, position, newest, watermark, now, result.origin)
+        position, newest_time, watermark = self._moment(version, result.positions)
+        return CachedEntity(cells, position, newest_time, watermark, now, result.origin)
 
     def _moment(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """Computes a version's position and freshness, memoizing the last result."""
         last_version, last_heads, freshness = self._last
         if last_version is version and last_heads is heads:
             return freshness
-        newest = max([h.newest for h in heads if h.newest is not None], default=NEVER)
+        newest_time = max([h.newest for h in heads if h.newest is not None], default=NEVER)
         watermark = min([h.through for h in heads], default=version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
-        freshness = position, newest, max(watermark, version.cut)
+        freshness = position, newest_time, max(watermark, version.cut)
         self._last = version, heads, freshness  # one assignment, because threads share a reader
         return freshness
 
-    def values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
-        """Returns the entity's values as of ``q`` (µs). Raises DamagedData for corrupt cells."""
+    def values(self, entry: CachedEntity, query_time: int) -> list[ValueAndState]:
+        """Returns the entity's values as of ``query_time`` (µs).
+
+        Raises DamagedData for corrupt cells.
+        """
         return self.with_time_dependent(
-            self._time_independent_values(entry, q) if entry.cells else self._absent, q
+            self._time_independent_values(entry, query_time) if entry.cells else self._absent,
+            query_time,
         )
 
-    def with_time_dependent(self, base_values: list[ValueAndState], q: int) -> list[ValueAndState]:
-        """Returns the time-independent values followed by the values derived at time ``q``."""
+    def with_time_dependent(
+        self, base_values: list[ValueAndState], query_time: int
+    ) -> list[ValueAndState]:
+        """Returns the time-independent values followed by the values derived at ``query_time``."""
         if not self._time_dependent:
             return base_values
         values = list(base_values)
-        add_derived(values, self._time_dependent, _EMPTY_ROW, q)
+        add_derived(values, self._time_dependent, _EMPTY_ROW, query_time)
         return values
 
-    def _time_independent_values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
+    def _time_independent_values(self, entry: CachedEntity, query_time: int) -> list[ValueAndState]:
         memo = entry.memo
-        if memo is not None and memo.begins <= q < memo.ends:
+        if memo is not None and memo.begins <= query_time < memo.ends:
             return memo.values
         if memo is None and any(cell.waiting for cell in entry.cells):
             return self._add_time_independent(
-                [*aggregate(self._ordered, entry.cells, q, self._ttl)]
+                [*aggregate(self._ordered, entry.cells, query_time, self._ttl)]
             )
         # Replaced, never modified: several threads may read the same entry.
-        entry.memo = memo = self._compute_memo(memo, entry.cells, q)
+        entry.memo = memo = self._compute_memo(memo, entry.cells, query_time)
         return memo.values
 
-    def _compute_memo(self, previous: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
-        """Computes the values as of ``q``, reusing any from ``previous`` that are still valid."""
-        starts = [(q - window) // hop for window, hop, _ in self._windows]
-        parts = [
-            group.since(cells, starts[i] * hop)
-            if previous is None or previous.starts[i] != starts[i]
-            else previous.parts[i]
+    def _compute_memo(
+        self, old_memo: Memo | None, cells: tuple[OpenCell, ...], query_time: int
+    ) -> Memo:
+        """Computes the values as of ``query_time``, reusing those still valid in ``old_memo``."""
+        start_hops = [(query_time - window) // hop for window, hop, _ in self._windows]
+        group_values = [
+            group.since(cells, start_hops[i] * hop)
+            if old_memo is None or old_memo.starts[i] != start_hops[i]
+            else old_memo.parts[i]
             for i, (_, hop, group) in enumerate(self._windows)
         ]
-        if previous is not None and previous.since <= q < previous.until:
-            since, until = previous.since, previous.until
-            parts.append(previous.parts[-1])
+        if old_memo is not None and old_memo.since <= query_time < old_memo.until:
+            unwindowed_from, unwindowed_until = old_memo.since, old_memo.until
+            group_values.append(old_memo.parts[-1])
         else:
-            since, until = q, FOREVER
-            unwindowed: list[ValueAndState] = []
+            unwindowed_from, unwindowed_until = query_time, FOREVER
+            unwindowed_values: list[ValueAndState] = []
             for group in self._unwindowed:
-                values, end = group.whole(cells, q, self._ttl)
-                unwindowed += values
-                until = min(until, end)
-            parts.append(unwindowed)
-        valid_from, valid_until = since, until
-        for start, (window, hop, _) in zip(starts, self._windows, strict=True):
+                values, end = group.whole(cells, query_time, self._ttl)
+                unwindowed_values += values
+                unwindowed_until = min(unwindowed_until, end)
+            group_values.append(unwindowed_values)
+        valid_from, valid_until = unwindowed_from, unwindowed_until
+        for start, (window, hop, _) in zip(start_hops, self._windows, strict=True):
             valid_from = max(valid_from, start * hop + window)
             valid_until = min(valid_until, (start + 1) * hop + window)
-        values = self._add_time_independent([*chain(*parts)])
-        return Memo(starts, parts, since, until, valid_from, valid_until, values)
+        values = self._add_time_independent([*chain(*group_values)])
+        return Memo(
+            start_hops,
+            group_values,
+            unwindowed_from,
+            unwindowed_until,
+            valid_from,
+            valid_until,
+            values,
+        )
 
     def _add_time_independent(self, values: list[ValueAndState]) -> list[ValueAndState]:
         add_derived(values, self._time_independent, _EMPTY_ROW, 0)
@@ -178,7 +196,7 @@ class DerivedEvaluator:
     def __init__(self, expr: Expr, schema: Mapping[str, DType], indexes: Mapping[str, int]) -> None:
         self._compute = compile_row(expr, schema)
         self._copied = expr.name if isinstance(expr, Col) else None
-        self._reads = [(f"@{read}", indexes[read]) for read in read_features(expr)]
+        self._reads = [(f"@{feature}", indexes[feature]) for feature in read_features(expr)]
 
     def value(self, values: Sequence[ValueAndState], row: Row, q: int) -> ValueAndState:
         """Computes the feature for a request row at ``q``. An error in any input propagates."""
@@ -210,28 +228,28 @@ def request_features(
     """Compiles the request views' features, and adds each ``role:feature`` to ``indexes``."""
     features = []
     for plan in plans:
-        local = dict(indexes)
+        local_indexes = dict(indexes)
         for name, expr in plan.derived:
-            features.append(DerivedEvaluator(expr, plan.schema, local))
-            local[name] = indexes[f"{plan.view.name}:{name}"] = len(indexes)
+            features.append(DerivedEvaluator(expr, plan.schema, local_indexes))
+            local_indexes[name] = indexes[f"{plan.view.name}:{name}"] = len(indexes)
     return features
 
 
 def add_derived(
-    values: list[ValueAndState], features: Iterable[DerivedEvaluator], row: Row, q: int
+    values: list[ValueAndState], features: Iterable[DerivedEvaluator], row: Row, query_time: int
 ) -> None:
     """Computes derived features in order and appends them to ``values``."""
     for feature in features:
-        values.append(feature.value(values, row, q))
+        values.append(feature.value(values, row, query_time))
 
 
 def _group_readers(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
     """Creates a reader for each group that contains one of the given slots."""
     groups: dict[int, list[int]] = {}
     for index in indexes:
-        number, member = slots.places[index]
-        groups.setdefault(number, []).append(member)
-    return [GroupReader(slots, number, members) for number, members in groups.items()]
+        group_index, member_index = slots.places[index]
+        groups.setdefault(group_index, []).append(member_index)
+    return [GroupReader(slots, group_index, members) for group_index, members in groups.items()]
 
 
 def build_splitter(

@@ -91,7 +91,7 @@ class DeltaEvents(ExternalTable):
                 raise
 
     def _gone(self, version: int) -> NotFound:
-        what = f"version {version} of Delta table {self.address} is no longer available"
+        message = f"version {version} of Delta table {self.address} is no longer available"
         return NotFound(
-            what, "Some of its files are missing. VACUUM deletes the files of old versions."
+            message, "Some of its files are missing. VACUUM deletes the files of old versions."
         )

@@ -45,10 +45,14 @@ class IcebergEvents(ExternalTable):
 
         Raises NotFound if that snapshot may have expired.
         """
-        table, moment_ms = self._table(), moment // 1_000
-        snapshot = table.snapshot_as_of_timestamp(moment_ms)
-        later = [entry.snapshot_id for entry in table.history() if entry.timestamp_ms > moment_ms]
-        if later and _has_expired_between(table, snapshot, table.snapshot_by_id(later[0])):
+        table, timestamp_ms = self._table(), moment // 1_000
+        snapshot = table.snapshot_as_of_timestamp(timestamp_ms)
+        later_snapshot_ids = [
+            entry.snapshot_id for entry in table.history() if entry.timestamp_ms > timestamp_ms
+        ]
+        if later_snapshot_ids and _has_expired_between(
+            table, snapshot, table.snapshot_by_id(later_snapshot_ids[0])
+        ):
             raise NotFound(
                 f"Iceberg table {self.address} no longer has a snapshot for the requested time",
                 "The snapshots have expired. Specify a later timestamp.",
@@ -89,10 +93,10 @@ class IcebergEvents(ExternalTable):
         counts = NullCounts(sum(task.file.record_count for task in tasks))
         for name in columns:
             field_id = fields[external_schema.names[name]].field_id
-            nulls = [(task.file.null_value_counts or {}).get(field_id) for task in tasks]
-            if None in nulls:
+            file_null_counts = [(task.file.null_value_counts or {}).get(field_id) for task in tasks]
+            if None in file_null_counts:
                 return super().null_counts(snapshot, columns)
-            counts.nulls[name] = sum(filter(None, nulls))
+            counts.nulls[name] = sum(filter(None, file_null_counts))
         return counts
 
     def _table(self) -> Table:
@@ -106,26 +110,34 @@ class IcebergEvents(ExternalTable):
                 raise NotFound(f"Iceberg table {location} not found", HINT) from None
 
 
-def _has_expired_between(table: Table, earlier: Snapshot | None, later: Snapshot | None) -> bool:
+def _has_expired_between(
+    table: Table, earlier_snapshot: Snapshot | None, later_snapshot: Snapshot | None
+) -> bool:
     """Checks whether any snapshot expired between two consecutive history entries."""
-    if later is None:
+    if later_snapshot is None:
         return True
-    if later.parent_snapshot_id is not None:
-        return table.snapshot_by_id(later.parent_snapshot_id) is None
+    if later_snapshot.parent_snapshot_id is not None:
+        return table.snapshot_by_id(later_snapshot.parent_snapshot_id) is None
     # PyIceberg clears the link to a parent that it expires, so only the numbering shows the gap.
-    previous_number = earlier.sequence_number if earlier else 0
-    return (later.sequence_number or 0) > (previous_number or 0) + 1
+    previous_sequence_number = earlier_snapshot.sequence_number if earlier_snapshot else 0
+    return (later_snapshot.sequence_number or 0) > (previous_sequence_number or 0) + 1
 
 
 def _fields(table: Table, snapshot: int) -> list[NestedField]:
     """Returns a snapshot's readable fields, under both their current and former names."""
-    state = table.snapshot_by_id(snapshot)
-    if snapshot and state is None:
-        what = f"snapshot {snapshot} of Iceberg table {table.name()[-1]} is no longer available"
-        raise NotFound(what, "The snapshot has expired. Use a newer snapshot.")
-    current = table.schema()
-    former = current if state is None else table.schemas().get(state.schema_id, current)
-    return list({field.name: field for field in (*former.fields, *current.fields)}.values())
+    iceberg_snapshot = table.snapshot_by_id(snapshot)
+    if snapshot and iceberg_snapshot is None:
+        message = f"snapshot {snapshot} of Iceberg table {table.name()[-1]} is no longer available"
+        raise NotFound(message, "The snapshot has expired. Use a newer snapshot.")
+    current_schema = table.schema()
+    snapshot_schema = (
+        current_schema
+        if iceberg_snapshot is None
+        else table.schemas().get(iceberg_snapshot.schema_id, current_schema)
+    )
+    return list(
+        {field.name: field for field in (*snapshot_schema.fields, *current_schema.fields)}.values()
+    )
 
 
 def _build_row_filter(

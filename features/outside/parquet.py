@@ -87,9 +87,9 @@ class ParquetEvents(ExternalTable):
                         if file.folders.get(name) is None:
                             counts.add_absent(name, footer.num_rows)
                     elif name in columns:
-                        nulls = _footer_nulls(footer, external_schema.names[name])
-                        if nulls is not None and external_schema.preserves_nulls([name]):
-                            counts.nulls[name] += nulls
+                        null_count = _footer_nulls(footer, external_schema.names[name])
+                        if null_count is not None and external_schema.preserves_nulls([name]):
+                            counts.nulls[name] += null_count
                         else:
                             columns_to_scan[name] = self.source.columns[name]
                 if columns_to_scan:
@@ -102,20 +102,23 @@ class ParquetEvents(ExternalTable):
         yield from super().reading_remarks(snapshot, columns)
         _, root = self._place
         entries = self._entries()
-        if newer := sum(
+        if newer_file_count := sum(
             _mtime_ms(file) > snapshot >> _CHECKSUM_BITS for file in self._data_files(entries)
         ):
             yield (
-                f"{self.address}: skipped {newer:,} file{'s' * (newer > 1)} written after the "
+                f"{self.address}: skipped {newer_file_count:,} "
+                f"file{'s' * (newer_file_count > 1)} written after the "
                 "time of this join. Folders are not versioned: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
-        others = (entry for entry in entries if not _is_data(root, entry))
-        paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in others)
+        skipped_files = (entry for entry in entries if not _is_data(root, entry))
+        paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in skipped_files)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
-            more = f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
+            overflow_note = (
+                f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
+            )
             yield (
-                f"{self.address}: skipped {', '.join(names[:_MAX_LISTED])}{more}. Only "
+                f"{self.address}: skipped {', '.join(names[:_MAX_LISTED])}{overflow_note}. Only "
                 "files that end "
                 "in .parquet, .parq or .pq, or have no suffix, are read. Names that start "
                 "with _ or a dot are ignored"
@@ -149,18 +152,20 @@ class ParquetEvents(ExternalTable):
             return None
         path, storage = rows.file.path.as_posix(), rows.file.storage or LocalFileSystem()
         fragment = ds.ParquetFileFormat().make_fragment(path, storage)
-        parts = (expression(bound, schema.field(bound.column).type) for bound in bounds)
-        return [group.id for group in fragment.subset(reduce(and_, parts), schema).row_groups]
+        filters = (expression(bound, schema.field(bound.column).type) for bound in bounds)
+        return [group.id for group in fragment.subset(reduce(and_, filters), schema).row_groups]
 
     def _schema(self, info: FileInfo) -> pa.Schema:
         file = self._file(info)
         schema = _top_level_schema(ParquetRows.open(file, self.source.format, {}))
-        folders = [(name, pa.string()) for name in file.folders if name not in schema.names]
-        return pa.schema([*schema, *folders])
+        partition_fields = [
+            (name, pa.string()) for name in file.folders if name not in schema.names
+        ]
+        return pa.schema([*schema, *partition_fields])
 
     def _file(self, info: FileInfo) -> DataFile:
-        files, _ = self._place
-        storage = None if isinstance(files, LocalFileSystem) else files
+        filesystem, _ = self._place
+        storage = None if isinstance(filesystem, LocalFileSystem) else filesystem
         path = Path(info.path)
         return DataFile(path, "parquet", None, FrozenMap(folder_columns(path)), storage)
 
@@ -172,36 +177,40 @@ class ParquetEvents(ExternalTable):
                 return LocalFileSystem(), self.address
             if self.address.startswith("s3://") and os.environ.get("AWS_REGION"):
                 return S3FileSystem(), self.address.removeprefix("s3://")  # no region lookup
-            files, root = FileSystem.from_uri(self.address)
-            return files, root
+            filesystem, root = FileSystem.from_uri(self.address)
+            return filesystem, root
 
     def _entries(self) -> list[FileInfo]:
         """Lists all files under the root folder, recursively."""
-        files, root = self._place
+        filesystem, root = self._place
         with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
-            infos = files.get_file_info(FileSelector(root, allow_not_found=True, recursive=True))
-            infos = infos or [files.get_file_info(root)]
+            infos = filesystem.get_file_info(
+                FileSelector(root, allow_not_found=True, recursive=True)
+            )
+            infos = infos or [filesystem.get_file_info(root)]
         return [info for info in infos if info.type == FileType.File]
 
     def _current(self) -> list[FileInfo]:
         """Lists the data files. Raises BadInput if table metadata marks any file as obsolete."""
         storage, root = self._place
         entries = self._entries()
-        data = self._data_files(entries)
+        data_files = self._data_files(entries)
         folders = {PurePosixPath(entry.path).parent for entry in entries}
         tables = [folder.parent for folder in folders if folder.name in METADATA_FOLDERS]
         tables += [folder for folder in _candidate_table_roots(root) if folder.name]
         scheme = "".join(self.address.rpartition("://")[:2])
-        check_files_are_current(storage, [PurePosixPath(f.path) for f in data], tables, scheme)
-        return data
+        check_files_are_current(
+            storage, [PurePosixPath(f.path) for f in data_files], tables, scheme
+        )
+        return data_files
 
     def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
         """Selects the data files from ``entries``, oldest first."""
         _, root = self._place
-        data = [entry for entry in entries if _is_data(root, entry)]
-        if not data:
+        data_files = [entry for entry in entries if _is_data(root, entry)]
+        if not data_files:
             raise NotFound(f"no Parquet files found in {self.address}", _HINT)
-        return sorted(data, key=lambda file: (_mtime_ms(file), file.path))
+        return sorted(data_files, key=lambda file: (_mtime_ms(file), file.path))
 
     def _snapshot_files(self, snapshot: int) -> list[FileInfo]:
         files = [
@@ -229,14 +238,16 @@ def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
         return None
     groups = map(footer.row_group, range(footer.num_row_groups))
     statistics = [group.column(paths.index(column)).statistics for group in groups]
-    if all(each is not None and each.has_null_count for each in statistics):
-        return sum(int(each.null_count) for each in statistics)
+    if all(stats is not None and stats.has_null_count for stats in statistics):
+        return sum(int(stats.null_count) for stats in statistics)
     return None
 
 
 def _compute_snapshot_id(files: Sequence[FileInfo]) -> int:
-    texts = (f"{file.path.rpartition('/')[2]} {file.size} {_mtime_ms(file)}\n" for file in files)
-    checksum = zlib.crc32("".join(texts).encode()) & ((1 << _CHECKSUM_BITS) - 1)
+    file_signatures = (
+        f"{file.path.rpartition('/')[2]} {file.size} {_mtime_ms(file)}\n" for file in files
+    )
+    checksum = zlib.crc32("".join(file_signatures).encode()) & ((1 << _CHECKSUM_BITS) - 1)
     return _mtime_ms(files[-1]) << _CHECKSUM_BITS | checksum
 
 

@@ -140,8 +140,12 @@ def _validate_path(kind: str, path: str | os.PathLike[str]) -> str:
 
 def _reject_secrets(kind: str, address: str) -> None:
     """Raises DefinitionError if the address contains a secret, without revealing the secret."""
-    parts = urlsplit(address)
-    secrets = [name for name, _ in parse_qsl(parts.query) if name.lower().endswith(_SECRETS)]
-    if "://" in address and (parts.password is not None or secrets):
-        what = secrets[0] if secrets else "a password"
-        raise DefinitionError(f"{kind}: the address must not contain {what}", _CREDENTIALS_HINT)
+    url_parts = urlsplit(address)
+    secret_params = [
+        name for name, _ in parse_qsl(url_parts.query) if name.lower().endswith(_SECRETS)
+    ]
+    if "://" in address and (url_parts.password is not None or secret_params):
+        secret_name = secret_params[0] if secret_params else "a password"
+        raise DefinitionError(
+            f"{kind}: the address must not contain {secret_name}", _CREDENTIALS_HINT
+        )

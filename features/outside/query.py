@@ -56,10 +56,10 @@ class QueryEvents(ExternalTable):
         (table_column,) = schema.needed([column])
         name = quote_identifier(table_column, self._quote)
         with self._answer(f"SELECT max({name}) AS {name} FROM {self._from}") as rows:
-            (newest,) = (
+            (max_time_table,) = (
                 schema.typed(_unwrap_extensions(batch), {column: "time"}) for batch in rows
             )
-        times = micros(newest.column(column).drop_null())
+        times = micros(max_time_table.column(column).drop_null())
         return int(times[0]) if len(times) else 0
 
     def as_of(self, moment: int) -> int:
@@ -68,14 +68,15 @@ class QueryEvents(ExternalTable):
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Streams the rows that were available at the snapshot time."""
-        available = Condition(self.source.available_at, "<=", snapshot)
+        snapshot_condition = Condition(self.source.available_at, "<=", snapshot)
         schema = ExternalSchema.of(self.source, self.schema())
-        bounds = schema.bounds([*where, available])
+        bounds = schema.bounds([*where, snapshot_condition])
         query = select(schema.needed(types), self._from, bounds, self._quote)
         with self._answer(query) as rows:
             for batch in rows:
                 yield filter_rows(
-                    schema.typed(_unwrap_extensions(batch), types, self._remarks), [available]
+                    schema.typed(_unwrap_extensions(batch), types, self._remarks),
+                    [snapshot_condition],
                 )
 
     def null_counts(
@@ -121,14 +122,14 @@ def _is_identifier_quote(quote: str, cursor: Any) -> bool:
 
 def _connect(database: str) -> Any:
     """Connects with the driver for the URL scheme, falling back to ADBC's driver lookup."""
-    scheme, _, rest = database.partition("://")
+    scheme, _, location = database.partition("://")
     try:
         driver = importlib.import_module(f"adbc_driver_{scheme}.dbapi")
     except ModuleNotFoundError:
         if scheme == "postgresql":
             raise
         return dbapi.connect(database)
-    return driver.connect(rest if scheme in _FILE_DATABASES else database)
+    return driver.connect(location if scheme in _FILE_DATABASES else database)
 
 
 def _unwrap_extensions(batch: pa.RecordBatch) -> pa.RecordBatch:
@@ -139,6 +140,8 @@ def _unwrap_extensions(batch: pa.RecordBatch) -> pa.RecordBatch:
     return pa.RecordBatch.from_arrays(columns, names=batch.schema.names)
 
 
-def _storage_type(kind: pa.DataType) -> pa.DataType:
-    is_known = not isinstance(kind, pa.BaseExtensionType) or isinstance(kind, pa.UuidType)
-    return kind if is_known else kind.storage_type
+def _storage_type(arrow_type: pa.DataType) -> pa.DataType:
+    is_supported = not isinstance(arrow_type, pa.BaseExtensionType) or isinstance(
+        arrow_type, pa.UuidType
+    )
+    return arrow_type if is_supported else arrow_type.storage_type

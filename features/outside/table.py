@@ -90,10 +90,10 @@ class ExternalSchema:
 
         Raises BadColumn for a value that cannot be converted.
         """
-        names = {name: actual for name, actual in self.names.items() if name in types}
-        piece = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
+        names = {name: table_column for name, table_column in self.names.items() if name in types}
+        batch = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
         return cast_piece(
-            self.source.table, piece, types, self.source.format, names, remarks or Remarks()
+            self.source.table, batch, types, self.source.format, names, remarks or Remarks()
         )
 
     def preserves_nulls(self, columns: Iterable[str]) -> bool:
@@ -121,11 +121,11 @@ def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, A
     """Converts a time condition (µs) to a bound in the column's type, or None if unsupported."""
     if condition.operator not in ("<", "<=", ">", ">="):
         return None
-    is_lower = condition.operator in (">", ">=")
+    is_lower_bound = condition.operator in (">", ">=")
     value = condition.value + (condition.operator in ("<=", ">"))
-    operator = ">=" if is_lower else "<"
+    operator = ">=" if is_lower_bound else "<"
     # Widen local bounds by a day, which exceeds every UTC offset.
-    offset, margin = timedelta(microseconds=value), timedelta(days=-1 if is_lower else 1)
+    offset, margin = timedelta(microseconds=value), timedelta(days=-1 if is_lower_bound else 1)
     with suppress(OverflowError):
         if kind == "time":
             return operator, _EPOCH + offset
@@ -141,14 +141,14 @@ def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, A
 def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote: str = '"') -> str:
     """Builds a portable ``SELECT``. Times are string literals that the database casts."""
     names = ", ".join(quote_identifier(name, quote) for name in columns) or "1"
-    parts = [
+    predicates = [
         f"{quote_identifier(term.column, quote)} {_OPERATORS[term.operator]} "
         f"{_sql_literal(term.value)}"
         for term in where
         if "\\" not in str(term.value)  # which some dialects read as an escape
     ]
-    conditions = " AND ".join(parts)
-    return f"SELECT {names} FROM {table}" + (f" WHERE {conditions}" if conditions else "")
+    where_clause = " AND ".join(predicates)
+    return f"SELECT {names} FROM {table}" + (f" WHERE {where_clause}" if where_clause else "")
 
 
 def count_query(
@@ -156,7 +156,7 @@ def count_query(
 ) -> str:
     """Builds a ``SELECT`` that counts all rows and each column's non-null values."""
     expressions = ["*", *(quote_identifier(schema.names[name], quote) for name in columns)]
-    counts = (f"count({name}) AS n{number}" for number, name in enumerate(expressions))
+    counts = (f"count({name}) AS n{index}" for index, name in enumerate(expressions))
     return f"SELECT {', '.join(counts)} FROM {table}"
 
 
@@ -207,8 +207,8 @@ class ExternalTable(ABC):
         """
         schema = self.schema()
         if self.source.schema is None:
-            _, names, flat = flatten_schema(schema)
-            types = {name: natural_type(flat.field(name).type) for name in names}
+            _, names, flat_schema = flatten_schema(schema)
+            types = {name: natural_type(flat_schema.field(name).type) for name in names}
             columns = [
                 PreviewColumn(name, dtype, [], reason) for name, (dtype, reason) in types.items()
             ]
@@ -263,12 +263,14 @@ class ExternalTable(ABC):
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""
         schema = ExternalSchema.of(self.source, self.schema())
-        is_local = self.source.format.zone not in (None, "UTC")
+        has_local_zone = self.source.format.zone not in (None, "UTC")
         kinds = {field.name: kind_of(field.type) for field in flatten_schema(schema.schema)[2]}
-        ambiguous_kinds = ["text", "local time"] if is_local else ["text"]
+        ambiguous_kinds = ["text", "local time"] if has_local_zone else ["text"]
         ambiguous_kinds += ["int", "float"] if self.source.format.unit else []
-        times = (name for name in columns if self.source.columns[name] == "time")
-        return [name for name in times if kinds.get(schema.names.get(name)) in ambiguous_kinds]
+        time_columns = (name for name in columns if self.source.columns[name] == "time")
+        return [
+            name for name in time_columns if kinds.get(schema.names.get(name)) in ambiguous_kinds
+        ]
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
@@ -284,9 +286,9 @@ class ExternalTable(ABC):
         As in ingestion, rows without an event time or availability time are skipped.
         """
         source, types = self.source, {**self.source.columns, **_LAKE_ONLY_COLUMNS}
-        times = (source.event_time, source.available_at)
+        time_columns = (source.event_time, source.available_at)
         read_types = {}
-        for name in (*columns, *(condition.column for condition in where), *times):
+        for name in (*columns, *(condition.column for condition in where), *time_columns):
             if name not in types:
                 hint = did_you_mean(name, source.columns, "columns")
                 raise NotFound(f"source {source.name!r} has no column {name!r}", hint)
@@ -299,12 +301,12 @@ class ExternalTable(ABC):
 @contextmanager
 def wrap_driver_errors(address: str, hint: str, *errors: type[Exception]) -> Iterator[None]:
     """Re-raises OSError and the given driver errors as Unavailable."""
-    expected: tuple[type[Exception], ...] = (OSError, *errors)
+    error_types: tuple[type[Exception], ...] = (OSError, *errors)
     try:
         yield
     except TondoError:
         raise
-    except expected as error:
+    except error_types as error:
         reason = str(error).partition("\n")[0] or type(error).__name__
         raise Unavailable(f"{address} cannot be read: {reason}", hint) from error
 

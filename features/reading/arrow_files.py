@@ -33,22 +33,26 @@ class ParquetRows(FileReader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ParquetRows:
         """Reads the file's footer."""
         with _open_parquet(file) as parquet:
-            metadata, stored = parquet.metadata, parquet.schema
-            leaves = map(stored.column, range(len(stored.names)))
-            int96 = frozenset(leaf.path for leaf in leaves if leaf.physical_type == "INT96")
-            instants = frozenset() if str(metadata.created_by).startswith("impala") else int96
+            metadata, parquet_schema = parquet.metadata, parquet.schema
+            leaves = map(parquet_schema.column, range(len(parquet_schema.names)))
+            int96_columns = frozenset(leaf.path for leaf in leaves if leaf.physical_type == "INT96")
+            utc_columns = (
+                frozenset() if str(metadata.created_by).startswith("impala") else int96_columns
+            )
             fields = [
-                pa.field(field.name, SCALARS["time"]) if field.name in instants else field
+                pa.field(field.name, SCALARS["time"]) if field.name in utc_columns else field
                 for field in with_period_texts(parquet.schema_arrow)
             ]
-            return cls(file, *flatten_schema(pa.schema(fields)), metadata.num_rows, instants)
+            return cls(file, *flatten_schema(pa.schema(fields)), metadata.num_rows, utc_columns)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Yields the named columns in batches."""
         with _open_parquet(self.file) as parquet:
-            top = top_columns(parquet.schema_arrow, names)
+            top_level_names = top_columns(parquet.schema_arrow, names)
             first_row = 1
-            for batch in parquet.iter_batches(PIECE_ROWS, row_groups=groups, columns=top):
+            for batch in parquet.iter_batches(
+                PIECE_ROWS, row_groups=groups, columns=top_level_names
+            ):
                 batch.validate(full=True)  # strings may contain invalid UTF-8
                 rows = periods_as_text(batch)
                 columns = {name: self._column(rows, name) for name in names}
@@ -122,12 +126,14 @@ def _open_arrow(file: DataFile, stack: ExitStack) -> tuple[pa.Schema, Iterator[p
     return reader.schema, map(reader.get_batch, range(reader.num_record_batches))
 
 
-def _stream_batches(file: DataFile, source: pa.OSFile, first: Any) -> Iterator[pa.RecordBatch]:
+def _stream_batches(
+    file: DataFile, source: pa.OSFile, first_stream: Any
+) -> Iterator[pa.RecordBatch]:
     """Yields the batches of the first stream and of any streams appended to the file."""
-    yield from first
+    yield from first_stream
     while source.tell() < source.size():
         with pa.ipc.open_stream(source) as stream:
-            if stream.schema != first.schema:
+            if stream.schema != first_stream.schema:
                 raise BadInput(
                     f"{file.name} contains multiple Arrow streams with different columns",
                     "Write each stream to a separate file.",

@@ -66,9 +66,9 @@ class StoredPosition:
             raise BadInput(
                 f"the offset {head.offset} is out of range", f"Use an offset below {_OFFSET_LIMIT}."
             )
-        base = head.offset * _OFFSET_STEP
-        rewrites = max(self.timestamp + 1, base) - base
-        return StoredPosition(head, min(rewrites, _MAX_REWRITES), self.behind)
+        base_timestamp = head.offset * _OFFSET_STEP
+        rewrite_count = max(self.timestamp + 1, base_timestamp) - base_timestamp
+        return StoredPosition(head, min(rewrite_count, _MAX_REWRITES), self.behind)
 
     def at(self, data_centre: str) -> Head | None:
         """Returns the head's position in a data center, or None if it has no complete copy."""
@@ -91,7 +91,7 @@ def partition_key(key: bytes) -> bytes:
 def pack_position(position: StoredPosition) -> bytes:
     """Encodes a position with a checksum."""
     lagging_data_centers = [
-        [name, None if h is None else pack_head(h).hex()] for name, h in position.behind
+        [name, None if head is None else pack_head(head).hex()] for name, head in position.behind
     ]
     lag_json = orjson.dumps(lagging_data_centers) if lagging_data_centers else b""
     return seal_cell(
@@ -102,13 +102,15 @@ def pack_position(position: StoredPosition) -> bytes:
 def unpack_position(raw: bytes, view: str) -> StoredPosition:
     """Decodes a stored position. Raises DamagedData if the checksum does not match."""
     payload = unseal_cell(_POSITION, raw, f"a head of {view}")
-    (rewrites,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
+    (rewrite_count,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
     lag_json = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
     lagging_data_centers = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
         for name, head in (orjson.loads(lag_json) if lag_json else ())
     ]
-    return StoredPosition(unpack_head(payload[:HEAD_BYTES]), rewrites, tuple(lagging_data_centers))
+    return StoredPosition(
+        unpack_head(payload[:HEAD_BYTES]), rewrite_count, tuple(lagging_data_centers)
+    )
 
 
 def pack_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:

@@ -49,9 +49,9 @@ T = TypeVar("T")
 class DataCenters:
     """Tracks the health and failover order of the local and remote data centers."""
 
-    def __init__(self, home: str, others: Sequence[str], writes_fail_over: bool) -> None:
+    def __init__(self, home: str, remote_names: Sequence[str], writes_fail_over: bool) -> None:
         self.home = home
-        self.all = tuple(dict.fromkeys((home, *filter(None, others))))
+        self.all = tuple(dict.fromkeys((home, *filter(None, remote_names))))
         self._writes_fail_over = writes_fail_over
         self._failed_at: dict[str, float] = {}
 
@@ -69,9 +69,9 @@ class DataCenters:
             map(self.failed_recently, (*self.all, ALL_DATA_CENTERS))
         )
 
-    def heard(self, name: str, answered: bool) -> None:
+    def heard(self, name: str, has_responded: bool) -> None:
         """Records whether a data center responded."""
-        if not answered:
+        if not has_responded:
             self._failed_at[name] = time.monotonic()
         elif name in self._failed_at:
             self._failed_at.pop(name, None)
@@ -166,9 +166,9 @@ class Database:
             with translate_errors():
                 rows = self._execute_with_retry(name, statement, values)
         except Unavailable:
-            self.data_centres.heard(name, answered=False)
+            self.data_centres.heard(name, has_responded=False)
             raise
-        self.data_centres.heard(name, answered=True)
+        self.data_centres.heard(name, has_responded=True)
         return rows
 
     def each(
@@ -213,10 +213,10 @@ class Database:
         if len(values) <= _MAX_DIRECT_STATEMENTS:
             # For so few statements, the driver's concurrency helper is not worth its overhead.
             futures = [
-                session.execute_async(prepared_statement, v, execution_profile=profile)
-                for v in values
+                session.execute_async(prepared_statement, parameters, execution_profile=profile)
+                for parameters in values
             ]
-            return [list(each.result()) for each in futures]
+            return [list(future.result()) for future in futures]
         results = execute_concurrent_with_args(
             session, prepared_statement, values, concurrency=CONCURRENCY, execution_profile=profile
         )
@@ -233,19 +233,21 @@ class Database:
                 self.write_everywhere(statement, values)
                 return frozenset(self.data_centres.all)
 
-        def write(name: str) -> frozenset[str]:
+        def write_to_data_center(name: str) -> frozenset[str]:
             self.at(name, statement, values)
             return frozenset({name})
 
-        return first_success(self.data_centres.write_order() * _WRITE_ATTEMPTS, write)
+        return first_success(
+            self.data_centres.write_order() * _WRITE_ATTEMPTS, write_to_data_center
+        )
 
     def can_write_everywhere(self) -> bool:
         """Whether there are several data centers and none is known to be down."""
         if not self.data_centres.all_responding():
             return False
         hosts = self._session.cluster.metadata.all_hosts() if self._session else ()
-        down = {host.datacenter for host in hosts if host.is_up is False}
-        return down <= {host.datacenter for host in hosts if host.is_up}
+        down_data_centers = {host.datacenter for host in hosts if host.is_up is False}
+        return down_data_centers <= {host.datacenter for host in hosts if host.is_up}
 
     def write_everywhere(self, statement: Statement, values: Sequence[Row]) -> None:
         """Writes rows to every data center. Raises Unavailable if any data center fails."""
@@ -292,8 +294,11 @@ class Database:
         profiles[ALL_DATA_CENTERS] = _execution_profile(
             names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s
         )
-        any_node = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
-        return {EXEC_PROFILE_DEFAULT: any_node if names[1:] else profiles[names[0]], **profiles}
+        any_node_profile = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
+        return {
+            EXEC_PROFILE_DEFAULT: any_node_profile if names[1:] else profiles[names[0]],
+            **profiles,
+        }
 
     def _connect(self, started_at: float) -> Any:
         """Opens a session. Fails fast if another attempt has failed since ``started_at``."""
@@ -332,12 +337,12 @@ class Database:
         return session
 
 
-def first_success(names: Sequence[str], query: Callable[[str], T]) -> T:
+def first_success(names: Sequence[str], run_query: Callable[[str], T]) -> T:
     """Tries each data center until one succeeds. Raises the last Unavailable if all fail."""
     for name in names[:-1]:
         with contextlib.suppress(Unavailable):
-            return query(name)
-    return query(names[-1])
+            return run_query(name)
+    return run_query(names[-1])
 
 
 def _execution_profile(data_center: str, consistency: int, deadline_s: float) -> Any:

@@ -52,13 +52,13 @@ class Ledger:
     garbage: tuple[VersionPart, ...] = ()
     lacking: tuple[tuple[str, str], ...] = ()
 
-    def complete_versions(self, data_centre: str) -> Entries:
+    def complete_versions(self, data_center: str) -> Entries:
         """Returns the published versions whose tail is complete in a data center, current first."""
-        incomplete_tails = {tail for name, tail in self.lacking if name == data_centre}
+        incomplete_tails = {tail for name, tail in self.lacking if name == data_center}
         return tuple(
-            e
-            for e in self.entries
-            if e.published and e.tail and e.tail.name not in incomplete_tails
+            entry
+            for entry in self.entries
+            if entry.published and entry.tail and entry.tail.name not in incomplete_tails
         )
 
     def parts(self) -> list[VersionPart]:
@@ -71,24 +71,28 @@ class Ledger:
         if tail in self.building:
             return self
         cutoff = tail.since - ABANDONED_US
-        abandoned = tuple(replace(p, since=tail.since) for p in self.building if p.since < cutoff)
-        building = tuple(part for part in self.building if part.since >= cutoff)
-        return replace(self, building=(*building, tail), garbage=(*self.garbage, *abandoned))
+        abandoned_tails = tuple(
+            replace(p, since=tail.since) for p in self.building if p.since < cutoff
+        )
+        pending_tails = tuple(part for part in self.building if part.since >= cutoff)
+        return replace(
+            self, building=(*pending_tails, tail), garbage=(*self.garbage, *abandoned_tails)
+        )
 
     def with_complete_tail(
         self,
         version: Version,
         tail: VersionPart,
-        cells: int,
+        cell_count: int,
         now: int,
-        lacking: Collection[str] = (),
+        incomplete_data_centers: Collection[str] = (),
     ) -> Ledger:
         """Returns a copy in which ``tail`` is marked as complete.
 
-        ``lacking`` lists the data centers that missed part of the write. Raises Conflict if the
-        tail has already been marked as abandoned.
+        ``incomplete_data_centers`` lists the data centers that missed part of the write. Raises
+        Conflict if the tail has already been marked as abandoned.
         """
-        file = TailFile(tail.name, cells, 0)
+        file = TailFile(tail.name, cell_count, 0)
         if entry_of(self.entries, version).tail == file:
             return self
         if tail not in self.building:
@@ -96,17 +100,22 @@ class Ledger:
                 f"writing the tail of {version.view} took longer than a day and was abandoned",
                 "Materialize the view again.",
             )
-        building = tuple(part for part in self.building if part != tail)
-        incomplete_tails = (*self.lacking, *((name, tail.name) for name in sorted(lacking)))
-        ledger = replace(self, building=building, lacking=incomplete_tails)
+        pending_tails = tuple(part for part in self.building if part != tail)
+        incomplete_tails = (
+            *self.lacking,
+            *((name, tail.name) for name in sorted(incomplete_data_centers)),
+        )
+        ledger = replace(self, building=pending_tails, lacking=incomplete_tails)
         return ledger.with_entries(with_tail(self.entries, version, file), now)
 
     def with_failed_tail(self, tail: VersionPart, now: int) -> Ledger:
         """Returns a copy with the in-progress ``tail`` marked as garbage."""
         if tail not in self.building:
             return self
-        building = tuple(part for part in self.building if part != tail)
-        return replace(self, building=building, garbage=(*self.garbage, replace(tail, since=now)))
+        pending_tails = tuple(part for part in self.building if part != tail)
+        return replace(
+            self, building=pending_tails, garbage=(*self.garbage, replace(tail, since=now))
+        )
 
     def with_entries(self, entries: Entries, now: int) -> Ledger:
         """Returns the ledger with new versions; unreferenced parts become garbage."""
@@ -124,28 +133,30 @@ class Ledger:
             lacking=tuple(pair for pair in self.lacking if pair[1] in names),
         )
 
-    def without_garbage(self, removed: Collection[VersionPart]) -> Ledger:
-        """Returns a copy without the garbage parts in ``removed``."""
-        return replace(self, garbage=tuple(p for p in self.garbage if p not in removed))
+    def without_garbage(self, removed_parts: Collection[VersionPart]) -> Ledger:
+        """Returns a copy without the garbage parts in ``removed_parts``."""
+        return replace(self, garbage=tuple(p for p in self.garbage if p not in removed_parts))
 
 
 def pack_ledger(view: str, ledger: Ledger) -> bytes:
     """Serializes a ledger with a checksum."""
-    entries = encode(ledger.entries)
-    rest = orjson.dumps([ledger.building, ledger.garbage, ledger.lacking])
-    return seal_cell(view.encode(), len(entries).to_bytes(4, "big") + entries + rest)
+    encoded_entries = encode(ledger.entries)
+    parts_json = orjson.dumps([ledger.building, ledger.garbage, ledger.lacking])
+    return seal_cell(
+        view.encode(), len(encoded_entries).to_bytes(4, "big") + encoded_entries + parts_json
+    )
 
 
 def unpack_ledger(view: str, raw: bytes) -> Ledger:
     """Decodes a ledger. Raises DamagedData if the checksum does not match."""
     payload = unseal_cell(view.encode(), raw, f"the version list of view {view}")
     end = 4 + int.from_bytes(payload[:4], "big")
-    building, garbage, *lacking = orjson.loads(payload[end:])
+    pending_tails, garbage, *optional_fields = orjson.loads(payload[end:])
     return Ledger(
         decode(payload[4:end]),
-        tuple(VersionPart(**part) for part in building),
+        tuple(VersionPart(**part) for part in pending_tails),
         tuple(VersionPart(**part) for part in garbage),
-        tuple((name, tail) for name, tail in (lacking[0] if lacking else ())),
+        tuple((name, tail) for name, tail in (optional_fields[0] if optional_fields else ())),
     )
 
 

@@ -107,10 +107,10 @@ class Ledgers:
         """Returns (data center, ledger) for the newest committed revision."""
         names, now = self._database.data_centres.write_order(), self._clock.now()
         results = self._database.each(names, _READ_SERIAL, [(view,)])
-        states = {name: _parse_ledger(view, rows, now) for name, (rows,) in results.items()}
-        latest = max(states, key=lambda name: states[name].number)
-        self._update_cache(view, states[latest])
-        return latest, states[latest]
+        ledgers = {name: _parse_ledger(view, rows, now) for name, (rows,) in results.items()}
+        newest_data_center = max(ledgers, key=lambda name: ledgers[name].number)
+        self._update_cache(view, ledgers[newest_data_center])
+        return newest_data_center, ledgers[newest_data_center]
 
     def _compare_and_set(self, data_center: str, view: str, revision: int, raw: bytes) -> bool:
         """Writes the ledger if its stored revision matches. Returns True on success.
@@ -146,16 +146,16 @@ class Ledgers:
     def _update_cache(self, view: str, snapshot: CachedLedger) -> CachedLedger:
         """Caches a ledger unless a newer revision is cached, and returns the cached ledger."""
         with self._lock:
-            current = self._cache.get(view)
-            if current is None or current.number <= snapshot.number:
-                self._cache[view] = current = snapshot
-            return current
+            cached_ledger = self._cache.get(view)
+            if cached_ledger is None or cached_ledger.number <= snapshot.number:
+                self._cache[view] = cached_ledger = snapshot
+            return cached_ledger
 
     def _is_due(self, view: str, now: int) -> bool:
         snapshot = self._cache.get(view)
         return snapshot is None or self._refresh.is_due(view, snapshot.at, now)
 
 
-def _parse_ledger(view: str, rows: list[Row], at: int) -> CachedLedger:
-    number, raw = rows[0] if rows else (0, None)
-    return CachedLedger(Ledger() if raw is None else unpack_ledger(view, raw), number, at)
+def _parse_ledger(view: str, rows: list[Row], read_at: int) -> CachedLedger:
+    revision, raw = rows[0] if rows else (0, None)
+    return CachedLedger(Ledger() if raw is None else unpack_ledger(view, raw), revision, read_at)

@@ -73,13 +73,13 @@ class PartStore:
         count, acked_by = 0, frozenset(self._database.data_centres.all)
         max_key: bytes | None = None
         for index, chunk in enumerate(batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
-            out_of_order = [] if max_key is None else [key for key in chunk if key <= max_key]
-            count += len(chunk) - self._count_existing(view, tail, out_of_order)
+            out_of_order_keys = [] if max_key is None else [key for key in chunk if key <= max_key]
+            count += len(chunk) - self._count_existing(view, tail, out_of_order_keys)
             max_key = max(chunk) if max_key is None else max(max_key, *chunk)
-            sealed = {key: seal_cell(key, cell) for key, cell in chunk.items()}
-            entities = {partition_key(key): cell for key, cell in sealed.items()}
-            self._add_to_manifest(tail.name, list(entities))
-            acked_by &= self._put(view, tail, entities, tail.since + index)
+            sealed_cells = {key: seal_cell(key, cell) for key, cell in chunk.items()}
+            cells_by_entity = {partition_key(key): cell for key, cell in sealed_cells.items()}
+            self._add_to_manifest(tail.name, list(cells_by_entity))
+            acked_by &= self._put(view, tail, cells_by_entity, tail.since + index)
         return count, _require_complete_copy(acked_by)
 
     def fill_head(
@@ -91,7 +91,8 @@ class PartStore:
         acknowledged all of them.
         """
         new_cells = {
-            partition_key(key): pack_head_cell(key, c, position.head) for key, c in cells.items()
+            partition_key(key): pack_head_cell(key, cell, position.head)
+            for key, cell in cells.items()
         }
         all_cells = self.backlog.with_pending(head.name, new_cells)
         timestamp = head_timestamp(head.name, position)
@@ -138,33 +139,35 @@ class PartStore:
         cells = [(timestamp, *row) for row, timestamp in write_times.items()]
         self._database.write_everywhere(_REMOVE, cells)
         for bucket in range(_BUCKETS):
-            for chunk, manifest in self._database.rows(_READ_MANIFEST_CHUNKS, (part.name, bucket)):
-                remaining = [entity for entity in manifest if entity not in entities]
-                if not remaining:
+            for chunk_id, manifest in self._database.rows(
+                _READ_MANIFEST_CHUNKS, (part.name, bucket)
+            ):
+                remaining_entities = [entity for entity in manifest if entity not in entities]
+                if not remaining_entities:
                     self._database.write_everywhere(
-                        _DELETE_MANIFEST_CHUNK, [(part.name, bucket, chunk)]
+                        _DELETE_MANIFEST_CHUNK, [(part.name, bucket, chunk_id)]
                     )
-                elif len(remaining) < len(manifest):
+                elif len(remaining_entities) < len(manifest):
                     self._database.write_everywhere(
-                        _WRITE_MANIFEST, [(part.name, bucket, chunk, remaining)]
+                        _WRITE_MANIFEST, [(part.name, bucket, chunk_id, remaining_entities)]
                     )
         self._manifest_cache -= {(part.name, entity) for entity in entities}
         self.backlog.forget(part.name, entities)
         return len(cells)
 
     def _put(
-        self, view: str, part: VersionPart, entities: Mapping[bytes, bytes], timestamp: int
+        self, view: str, part: VersionPart, cells_by_entity: Mapping[bytes, bytes], timestamp: int
     ) -> frozenset[str]:
         rows = [
             (entity, view, part.number, part.name, cell, timestamp)
-            for entity, cell in entities.items()
+            for entity, cell in cells_by_entity.items()
         ]
         return self._database.write(_WRITE, rows)
 
     def _add_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Appends entities to a part's manifest."""
-        chunk = uuid.uuid4()
-        self._database.write(_WRITE_MANIFEST, [(name, chunk.int % _BUCKETS, chunk, entities)])
+        chunk_id = uuid.uuid4()
+        self._database.write(_WRITE_MANIFEST, [(name, chunk_id.int % _BUCKETS, chunk_id, entities)])
 
     def _add_new_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Appends entities to a part's manifest, skipping any this process added recently."""
@@ -178,7 +181,7 @@ class PartStore:
     def _count_existing(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
         """Counts the keys that are already in the tail."""
         rows = [(partition_key(key), view, tail.number, tail.name) for key in keys]
-        return sum(bool(rows_of_key) for rows_of_key in self._database.execute_many(_EXISTS, rows))
+        return sum(bool(key_rows) for key_rows in self._database.execute_many(_EXISTS, rows))
 
 
 def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
@@ -199,14 +202,14 @@ class Backlog:
     the data center stays behind until the view's next version.
     """
 
-    def __init__(self, data_centres: Collection[str]) -> None:
-        self._all = tuple(data_centres)
+    def __init__(self, data_centers: Collection[str]) -> None:
+        self._all = tuple(data_centers)
         self._pending: dict[str, dict[bytes, bytes]] = {}
 
     def with_pending(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """Returns ``cells`` merged with the unacknowledged cells of earlier flushes."""
-        pending = self._pending.get(part)
-        return cells if pending is None else {**pending, **cells}
+        pending_cells = self._pending.get(part)
+        return cells if pending_cells is None else {**pending_cells, **cells}
 
     def after(
         self,
@@ -220,11 +223,11 @@ class Backlog:
             self._pending.pop(part, None)
             return ()
         has_full_backlog = not previous_position.behind or part in self._pending
-        previous = None if previous_position.again < 0 else previous_position.head
+        previous_head = None if previous_position.again < 0 else previous_position.head
         lagging_data_centers = dict(previous_position.behind)
         for name in self._all:
             if name not in acked_by:
-                lagging_data_centers.setdefault(name, previous)
+                lagging_data_centers.setdefault(name, previous_head)
             elif has_full_backlog:
                 lagging_data_centers.pop(name, None)
         if lagging_data_centers and has_full_backlog and len(cells) <= _MAX_BACKLOG_CELLS:

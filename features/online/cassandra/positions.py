@@ -47,12 +47,15 @@ class Positions:
             if self._cache.keys() >= set(stale_parts)
             else self._database.data_centres.read_order()
         )
-        refreshed = (
+        refreshed_positions = (
             dict(zip(stale_parts, self._fetch(view, stale_parts, data_centers), strict=True))
             if stale_parts
             else {}
         )
-        return [refreshed.get(part) or self._cache.get(part, (0, NO_POSITION))[1] for part in parts]
+        return [
+            refreshed_positions.get(part) or self._cache.get(part, (0, NO_POSITION))[1]
+            for part in parts
+        ]
 
     def now(self, view: str, part: str) -> StoredPosition:
         """Reads a head's latest position from the writable data centers, bypassing the cache."""
@@ -80,18 +83,18 @@ class Positions:
             results = list(self._database.each(names, _READ, values).values())
         else:
             results = [self._database.execute_many(_READ, values)]
-        latest: dict[str, StoredPosition] = {}
+        latest_positions: dict[str, StoredPosition] = {}
         for result in results:
             for part, rows in zip(parts, result, strict=True):
                 position = unpack_position(rows[0][0], view) if rows else NO_POSITION
-                latest[part] = self._update_cache(part, position, now)
-        return [latest[part] for part in parts]
+                latest_positions[part] = self._update_cache(part, position, now)
+        return [latest_positions[part] for part in parts]
 
     def _update_cache(self, part: str, position: StoredPosition, now: int) -> StoredPosition:
         with self._lock:
-            current = self._cache.get(part, (0, NO_POSITION))[1]
-            if position.order < current.order:
-                position = current
+            cached_position = self._cache.get(part, (0, NO_POSITION))[1]
+            if position.order < cached_position.order:
+                position = cached_position
             self._cache[part] = now, position
             return position
 

@@ -48,7 +48,7 @@ def validate_keyspace(name: str) -> str:
 
 
 def create_schema(
-    session: Any, keyspace: str, data_centres: Sequence[str], replication: int
+    session: Any, keyspace: str, data_centers: Sequence[str], replication_factor: int
 ) -> None:
     """Creates the keyspace and its tables if they are missing.
 
@@ -59,14 +59,16 @@ def create_schema(
         _wait_for_schema_agreement(session.cluster)
         metadata = session.cluster.metadata.keyspaces.get(keyspace)
     if metadata is None:
-        replica_counts = dict.fromkeys(data_centres, replication)
+        replica_counts = dict.fromkeys(data_centers, replication_factor)
         session.execute(
             f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = "
             f"{_replication_cql(replica_counts)}",
             timeout=_TIMEOUT_S,
         )
-    elif len(data_centres) > 1:
-        _check_replication(keyspace, metadata.replication_strategy, data_centres, replication)
+    elif len(data_centers) > 1:
+        _check_replication(
+            keyspace, metadata.replication_strategy, data_centers, replication_factor
+        )
     if metadata is None or not metadata.tables.keys() >= set(_TABLE_NAMES):
         for table in TABLES:
             session.execute(table.format(keyspace=keyspace), timeout=_TIMEOUT_S)
@@ -87,22 +89,25 @@ def _wait_for_schema_agreement(cluster: Any) -> None:
 
 
 def _replication_cql(replica_counts: Mapping[str, int]) -> str:
-    quoted = {name.replace("'", "''"): number for name, number in replica_counts.items()}
-    factors = "".join(f", '{name}': {number:d}" for name, number in quoted.items())
+    counts_by_escaped_name = {
+        name.replace("'", "''"): count for name, count in replica_counts.items()
+    }
+    factors = "".join(f", '{name}': {count:d}" for name, count in counts_by_escaped_name.items())
     return f"{{'class': '{_STRATEGY}'{factors}}}"
 
 
 def _check_replication(
-    keyspace: str, strategy: Any, data_centres: Sequence[str], replication: int
+    keyspace: str, strategy: Any, data_centers: Sequence[str], replication_factor: int
 ) -> None:
     """Raises BadInput if the keyspace is not replicated to every configured data center."""
     factors = dict(getattr(strategy, "dc_replication_factors", {}))
-    missing = [name for name in data_centres if not factors.get(name)]
-    if missing:
-        copies = {**factors, **dict.fromkeys(missing, replication)}
+    missing_data_centers = [name for name in data_centers if not factors.get(name)]
+    if missing_data_centers:
+        replica_counts = {**factors, **dict.fromkeys(missing_data_centers, replication_factor)}
         raise BadInput(
-            f"keyspace {keyspace} has no replicas in {', '.join(missing)}",
-            f"Run `ALTER KEYSPACE {keyspace} WITH replication = {_replication_cql(copies)}`, then "
+            f"keyspace {keyspace} has no replicas in {', '.join(missing_data_centers)}",
+            f"Run `ALTER KEYSPACE {keyspace} WITH replication = "
+            f"{_replication_cql(replica_counts)}`, then "
             "`nodetool rebuild` there, and materialize every view.",
         )
 

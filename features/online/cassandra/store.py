@@ -76,11 +76,11 @@ class CassandraStore(OnlineStore):
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
             count, acked_by = self._parts.fill_tail(view, tail, cells)
-            incomplete = set(self._database.data_centres.all) - acked_by
+            incomplete_data_centers = set(self._database.data_centres.all) - acked_by
             ledgers.change(
                 view,
                 lambda ledger: ledger.with_complete_tail(
-                    version, tail, count, self._clock.now(), incomplete
+                    version, tail, count, self._clock.now(), incomplete_data_centers
                 ),
             )
         except BaseException:
@@ -103,13 +103,15 @@ class CassandraStore(OnlineStore):
         catalog.check_partition(version, partition)
         new_cells = dict(cells)
         name = self._head(version, partition, head.offset)
-        previous = self._positions.now(version.view, name)
-        if head.offset < previous.head.offset:
+        previous_position = self._positions.now(version.view, name)
+        if head.offset < previous_position.head.offset:
             return
-        position = previous.advance_to(head)
+        position = previous_position.advance_to(head)
         part = VersionPart(version.number, name, 0)
         all_cells, acked_by = self._parts.fill_head(version.view, part, new_cells, position)
-        lagging_data_centers = self._parts.backlog.after(name, previous, all_cells, acked_by)
+        lagging_data_centers = self._parts.backlog.after(
+            name, previous_position, all_cells, acked_by
+        )
         self._positions.write(name, dataclasses.replace(position, behind=lagging_data_centers))
 
     def publish(self, version: Version) -> None:
@@ -149,28 +151,30 @@ class CassandraStore(OnlineStore):
         removed_counts = {
             part.name: self._parts.erase(view, part, keys_to_erase) for part in ledger.parts()
         }
-        return sum(cells for name, cells in removed_counts.items() if name in live_parts)
+        return sum(count for name, count in removed_counts.items() if name in live_parts)
 
     def missed(self) -> dict[str, tuple[str, ...]]:
         """Returns the views that are incomplete in each data center."""
-        incomplete: dict[str, list[str]] = {name: [] for name in self._database.data_centres.all}
+        views_by_data_center: dict[str, list[str]] = {
+            name: [] for name in self._database.data_centres.all
+        }
         for view in self.views():
             ledger = self._ledgers.now(view)
-            for name, views in incomplete.items():
+            for name, views in views_by_data_center.items():
                 try:
                     entry = _entry_at(ledger, _MAX_TIME, name, strict=True)
                     if entry is not None:
                         self._moment(entry, name, strict=True)
                 except Lacking:
                     views.append(view)
-        return {name: tuple(views) for name, views in incomplete.items()}
+        return {name: tuple(views) for name, views in views_by_data_center.items()}
 
     def remains(self) -> tuple[str, ...]:
         """Describes the erased data that stays in Cassandra's files until compaction."""
-        seconds = self._database.grace_s()
+        gc_grace_s = self._database.grace_s()
         return (
             "Cassandra's files: cells until the next compaction, keys (in tombstones) until the "
-            f"first compaction after {seconds} s (gc_grace_seconds); "
+            f"first compaction after {gc_grace_s} s (gc_grace_seconds); "
             "after that time, `nodetool compact` on every node removes both",
         )
 
@@ -188,34 +192,37 @@ class CassandraStore(OnlineStore):
         )
         self._sweep(version.view)
 
-    def _answered(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
+    def _answered(self, entities: Sequence[EntityKey], query_time: int) -> list[EntityCells]:
         """Reads entities from the first data center that has complete data.
 
         Falls back to the first data center that responds.
         """
         names = self._database.data_centres.read_order()
-        lagging: list[str] = []
+        lagging_data_centers: list[str] = []
         for name in names[:-1]:
             try:
-                return self._read(name, entities, at, strict=True)
+                return self._read(name, entities, query_time, strict=True)
             except Lacking:
-                lagging.append(name)
+                lagging_data_centers.append(name)
             except Unavailable:
                 continue
         try:
-            return self._read(names[-1], entities, at, strict=bool(lagging))
+            return self._read(names[-1], entities, query_time, strict=bool(lagging_data_centers))
         except Unavailable:
-            if not lagging:
+            if not lagging_data_centers:
                 raise
-        return first_success(lagging, lambda name: self._read(name, entities, at, strict=False))
+        return first_success(
+            lagging_data_centers, lambda name: self._read(name, entities, query_time, strict=False)
+        )
 
     def _read(
-        self, name: str, entities: Sequence[EntityKey], at: int, strict: bool
+        self, name: str, entities: Sequence[EntityKey], query_time: int, strict: bool
     ) -> list[EntityCells]:
         """Reads from one data center. In ``strict`` mode, fails if its data is incomplete."""
         ledgers = self._ledgers.seen(view for view, _ in entities)
         entries = {
-            view: _entry_at(snapshot.ledger, at, name, strict) for view, snapshot in ledgers.items()
+            view: _entry_at(snapshot.ledger, query_time, name, strict)
+            for view, snapshot in ledgers.items()
         }
         positions = {
             view: self._moment(entry, name, strict) for view, entry in entries.items() if entry
@@ -233,25 +240,27 @@ class CassandraStore(OnlineStore):
             for view, key in entities
         ]
 
-    def _moment(self, entry: VersionEntry, data_centre: str, strict: bool) -> list[Head]:
+    def _moment(self, entry: VersionEntry, data_center: str, strict: bool) -> list[Head]:
         """Returns a lower bound on each partition's head position in a data center."""
         names = [name for name in entry.heads if name is not None]
         positions = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
-        if strict and any(data_centre in dict(position.behind) for position in positions.values()):
-            raise Lacking(data_centre, entry.version.view)
-        initial = Head(0, None, entry.version.cut)
+        if strict and any(data_center in dict(position.behind) for position in positions.values()):
+            raise Lacking(data_center, entry.version.view)
+        initial_position = Head(0, None, entry.version.cut)
         return [
-            initial if name is None else positions[name].at(data_centre) or initial
+            initial_position
+            if name is None
+            else positions[name].at(data_center) or initial_position
             for name in entry.heads
         ]
 
     def _head(self, version: Version, partition: int, offset: int) -> str:
         """Returns the name of a partition's head, creating it at ``offset`` if necessary."""
-        existing = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[
+        existing_name = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[
             partition
         ]
-        if existing is not None:
-            return existing
+        if existing_name is not None:
+            return existing_name
         name = new_head_name(partition, offset, self._clock.now())
 
         def with_new_head(ledger: Ledger) -> Ledger:
@@ -280,27 +289,29 @@ class CassandraStore(OnlineStore):
 class Lacking(Unavailable):
     """Raised when a data center is reachable but its copy of a view is incomplete."""
 
-    def __init__(self, data_centre: str, view: str) -> None:
+    def __init__(self, data_center: str, view: str) -> None:
         super().__init__(
-            f"data center {data_centre} has incomplete data for view {view}",
+            f"data center {data_center} has incomplete data for view {view}",
             "Materialize the view again: the data center was down during a write.",
         )
 
 
-def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> VersionEntry | None:
-    """Returns the version entry to serve at query time ``at``.
+def _entry_at(
+    ledger: Ledger, query_time: int, data_center: str, strict: bool
+) -> VersionEntry | None:
+    """Returns the version entry to serve at query time ``query_time``.
 
     Falls back to an earlier version if the data center's copy is incomplete.
     """
-    version = catalog.version_at(catalog.published_versions(ledger.entries), at)
+    version = catalog.version_at(catalog.published_versions(ledger.entries), query_time)
     if version is None:
         return None
-    entries = ledger.complete_versions(data_centre)
-    available = [entry.version for entry in entries]
-    if version not in available:
-        if strict or not available:
-            raise Lacking(data_centre, version.view)
-        version = catalog.version_at(available, at) or version
+    entries = ledger.complete_versions(data_center)
+    available_versions = [entry.version for entry in entries]
+    if version not in available_versions:
+        if strict or not available_versions:
+            raise Lacking(data_center, version.view)
+        version = catalog.version_at(available_versions, query_time) or version
     return catalog.entry_of(entries, version)
 
 

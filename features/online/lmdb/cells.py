@@ -49,14 +49,14 @@ class VersionFiles:
 
     def moment(self) -> ReadSnapshot:
         """Opens a snapshot of the version, which stays readable while it is referenced."""
-        tail = self.tail().get
+        get_tail_cell = self.tail().get
         if not self.heads:
-            return self.version, tail, (), ()
-        getters: list[KeyLookup | None] = []
+            return self.version, get_tail_cell, (), ()
+        head_getters: list[KeyLookup | None] = []
         positions = []
         for head in self.heads:
             if head is None:
-                getters.append(None)
+                head_getters.append(None)
                 positions.append(self.never)
                 continue
             txn = head.begin()
@@ -64,31 +64,31 @@ class VersionFiles:
             if txn_id != txn.id():  # decoding costs more than everything else here
                 position = read_position(txn)
                 head.known = txn.id(), position
-            getters.append(txn.get)
+            head_getters.append(txn.get)
             positions.append(position)
         cached_positions = self.positions
         if not cached_positions or any(map(operator.is_not, positions, cached_positions)):
             cached_positions = self.positions = tuple(positions)
-        return self.version, tail, getters, cached_positions
+        return self.version, get_tail_cell, head_getters, cached_positions
 
 
 def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
-    version, tail, heads, positions = snapshot
-    stored = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
-    seed = crc32(key)
-    cell = tail(stored)
+    version, get_tail_cell, head_getters, positions = snapshot
+    lmdb_key = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
+    crc_seed = crc32(key)
+    cell = get_tail_cell(lmdb_key)
     if cell is not None:
-        if crc32(cell, seed) != RESIDUE:
+        if crc32(cell, crc_seed) != RESIDUE:
             raise damage_error(f"a cell of view {version.view}")
         cell = cell[:-4]
-    if not heads:
+    if not head_getters:
         return EntityCells(version, cell)
     cells = []
-    for get in heads:
-        raw = None if get is None else get(stored)
+    for get_head_cell in head_getters:
+        raw = None if get_head_cell is None else get_head_cell(lmdb_key)
         if raw is not None:
-            if crc32(raw, seed) != RESIDUE:
+            if crc32(raw, crc_seed) != RESIDUE:
                 raise damage_error(f"a cell of view {version.view}")
             raw = raw[:-4]
         cells.append(raw)
@@ -113,10 +113,10 @@ def read_position(txn: Any) -> Head:
 def write_to_head(environment: Any, rows: list[tuple[bytes, bytes]], head: Head) -> None:
     """Writes cells and position in one transaction, unless the stored offset is higher."""
     environment.reader_check()
-    packed = pack_head(head)
+    packed_position = pack_head(head)
     with environment.begin(write=True) as txn:
         if txn.stat()["entries"] and head.offset < read_position(txn).offset:
             return
         for key, cell in rows:
             txn.put(key, cell)
-        txn.put(_POSITION, seal_cell(_POSITION, packed))
+        txn.put(_POSITION, seal_cell(_POSITION, packed_position))

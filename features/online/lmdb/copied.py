@@ -30,8 +30,12 @@ class CopiedStore(OnlineReads):
     even if it crashes.
     """
 
-    def __init__(self, shared: Path | Storage) -> None:
-        self._shared = shared if isinstance(shared, Storage) else folder_on_disk(shared)
+    def __init__(self, shared_storage: Path | Storage) -> None:
+        self._shared = (
+            shared_storage
+            if isinstance(shared_storage, Storage)
+            else folder_on_disk(shared_storage)
+        )
         self._copy: LmdbStore | None = None
         self._stamp: Stamp | None = None
         self._refresh_lock = threading.Lock()
@@ -59,13 +63,13 @@ class CopiedStore(OnlineReads):
         """Refreshes the copy from a background thread until the process exits."""
 
         def refresh_loop() -> None:
-            pause = threading.Event()
+            sleep_event = threading.Event()
             while True:
                 try:
                     self.refresh()
                 except FeatureError as error:
                     _log.error("failed to copy %s", self._shared.root, exc_info=error)
-                pause.wait(every_s)
+                sleep_event.wait(every_s)
 
         threading.Thread(target=refresh_loop, name="tondo:copy", daemon=True).start()
 
@@ -103,9 +107,9 @@ def share(store: Path, storage: Storage) -> None:
             storage.upload(store / name, name)
     catalog = open_environment(store / _CATALOG)
     with tempfile.TemporaryDirectory(prefix="tondo-outage-") as folder:
-        copy = Path(folder) / _CATALOG
-        catalog.copy(str(copy))
-        storage.replace(_CATALOG, copy.read_bytes())
+        catalog_copy = Path(folder) / _CATALOG
+        catalog.copy(str(catalog_copy))
+        storage.replace(_CATALOG, catalog_copy.read_bytes())
     for name in remote_sizes.keys() - local_sizes.keys() - {_CATALOG}:
         storage.remove(name)
 

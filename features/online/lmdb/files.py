@@ -161,12 +161,12 @@ def checksum_of(path: Path) -> int:
 
 
 @contextlib.contextmanager
-def translate_errors(what: str) -> Iterator[None]:
+def translate_errors(subject: str) -> Iterator[None]:
     """Translates LMDB and disk errors into DamagedData or Unavailable."""
     try:
         yield
     except (lmdb.Error, OSError) as error:
-        raise translate_error(what, error) from error
+        raise translate_error(subject, error) from error
 
 
 def translate_error(subject: str, error: Exception) -> FeatureError:

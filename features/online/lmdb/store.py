@@ -66,9 +66,12 @@ class _OpenView:
 
     def at(self, at: int) -> VersionFiles:
         """Returns the files of the version that serves a query time (UTC µs)."""
-        current = self.current
-        if at >= current.version.cut or catalog.version_at(self.published, at) == current.version:
-            return current
+        current_files = self.current
+        if (
+            at >= current_files.version.cut
+            or catalog.version_at(self.published, at) == current_files.version
+        ):
+            return current_files
         if self.previous is None:
             self.previous = self.open_previous()
         return self.previous
@@ -204,18 +207,20 @@ class LmdbStore(OnlineStore):
         Each affected file is rewritten without the entities. A single transaction on
         ``versions.lmdb`` then switches to the new files.
         """
-        stored_keys, removed = frozenset(map(stored_key, keys)), list[int]()
+        stored_keys, removed_counts = frozenset(map(stored_key, keys)), list[int]()
 
         def erase_from_entry(entry: VersionEntry) -> VersionEntry:
             heads = tuple(
                 name
-                and self._rewrite_without_keys(self._open_head(name), name, stored_keys, removed)
+                and self._rewrite_without_keys(
+                    self._open_head(name), name, stored_keys, removed_counts
+                )
                 for name in entry.heads
             )
             tail = entry.tail
             if tail is not None:
                 name = self._rewrite_without_keys(
-                    self._open_tail(tail), tail.name, stored_keys, removed
+                    self._open_tail(tail), tail.name, stored_keys, removed_counts
                 )
                 tail = tail if name == tail.name else _tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
@@ -223,23 +228,23 @@ class LmdbStore(OnlineStore):
         with files.translate_errors(f"the version list of view {view}"):
             self._change(view, lambda entries: tuple(map(erase_from_entry, entries)))
             self._now()
-        return sum(removed)
+        return sum(removed_counts)
 
     def _rewrite_without_keys(
-        self, environment: Any, name: str, stored_keys: frozenset[bytes], removed: list[int]
+        self, environment: Any, name: str, stored_keys: frozenset[bytes], removed_counts: list[int]
     ) -> str:
         """Copies a file without the keys and returns the new name, or ``name`` if none match."""
         with environment.begin() as txn:
-            removed.append(sum(txn.get(key) is not None for key in stored_keys))
-        if not removed[-1]:
+            removed_counts.append(sum(txn.get(key) is not None for key in stored_keys))
+        if not removed_counts[-1]:
             return name
-        *label, _, kind = name.split(".")
-        copy = ".".join([*label, secrets.token_hex(6), kind])
-        files.copy_without(environment, self._root / copy, stored_keys)
-        return copy
+        *label_parts, _, extension = name.split(".")
+        copy_name = ".".join([*label_parts, secrets.token_hex(6), extension])
+        files.copy_without(environment, self._root / copy_name, stored_keys)
+        return copy_name
 
     def _read(
-        self, state: _CatalogState, entities: Sequence[EntityKey], at: int
+        self, state: _CatalogState, entities: Sequence[EntityKey], query_time: int
     ) -> list[EntityCells]:
         open_views = state.serving
         snapshots: dict[str, ReadSnapshot] = {}  # one snapshot per view for the whole batch
@@ -251,7 +256,7 @@ class LmdbStore(OnlineStore):
                 if open_view is None:
                     results.append(EntityCells())
                     continue
-                snapshot = snapshots[view] = open_view.at(at).moment()
+                snapshot = snapshots[view] = open_view.at(query_time).moment()
             results.append(find_cells(snapshot, key))
         return results
 
@@ -260,21 +265,23 @@ class LmdbStore(OnlineStore):
         versions = catalog.published_versions(entries)
         if not versions:
             return None
-        current, *previous = [
+        open_current, *previous_openers = [
             functools.partial(self._open, catalog.entry_of(entries, version))
             for version in versions[:2]
         ]
-        open_view = _OpenView(current(), versions, previous[0] if previous else current)
+        open_view = _OpenView(
+            open_current(), versions, previous_openers[0] if previous_openers else open_current
+        )
         state.serving[view] = open_view
         return open_view
 
     def _open(self, entry: VersionEntry) -> VersionFiles:
         assert entry.tail is not None, "a published version must have a tail"
-        heads = [self._open_head(name).begin if name else None for name in entry.heads]
+        txn_factories = [self._open_head(name).begin if name else None for name in entry.heads]
         return VersionFiles(
             entry.version,
             self._open_tail(entry.tail).begin,
-            tuple(HeadFile(begin) if begin else None for begin in heads),
+            tuple(HeadFile(begin_txn) if begin_txn else None for begin_txn in txn_factories),
             Head(0, None, entry.version.cut),
         )
 
@@ -303,17 +310,21 @@ class LmdbStore(OnlineStore):
     def _refresh(self) -> _CatalogState:
         """Reloads the versions and closes files that are no longer referenced."""
         with self._lock, self._catalog.begin() as txn:
-            old = self._state
-            if txn.id() == old.number:
-                return old
-            raw = dict(txn.cursor())
-            entries = {key: new for key in raw if (new := _decode_entries(old, key, raw[key]))}
+            old_state = self._state
+            if txn.id() == old_state.number:
+                return old_state
+            raw_entries = dict(txn.cursor())
+            entries = {
+                key: view_entries
+                for key in raw_entries
+                if (view_entries := _decode_entries(old_state, key, raw_entries[key]))
+            }
             open_views = {
                 view: open_view
-                for view, open_view in list(old.serving.items())
-                if old.raw.get(key := stored_key(view.encode())) == raw.get(key)
+                for view, open_view in list(old_state.serving.items())
+                if old_state.raw.get(key := stored_key(view.encode())) == raw_entries.get(key)
             }
-            self._state = _CatalogState(txn.id(), raw, entries, open_views)
+            self._state = _CatalogState(txn.id(), raw_entries, entries, open_views)
             referenced_files = catalog.files(entry for view in entries.values() for entry in view)
             for name in self._environments.keys() - referenced_files:
                 del self._environments[name]
@@ -359,18 +370,18 @@ class LmdbStore(OnlineStore):
             with contextlib.suppress(lmdb.Error, OSError), self._catalog.begin(write=True) as txn:
                 self._sweep(txn)
 
-    def _change(self, view: str, change: Callable[[Entries], Entries]) -> None:
+    def _change(self, view: str, transform: Callable[[Entries], Entries]) -> None:
         """Replaces a view's versions, and removes the files that are no longer used."""
         key = stored_key(view.encode())
         with self._catalog.begin(write=True) as txn:
             self._sweep(txn)
             raw = txn.get(key)
-            before = catalog.decode(raw) if raw else ()
-            after = change(before)
-            if after != before:
-                txn.put(key, catalog.encode(after))
+            old_entries = catalog.decode(raw) if raw else ()
+            new_entries = transform(old_entries)
+            if new_entries != old_entries:
+                txn.put(key, catalog.encode(new_entries))
         with contextlib.suppress(OSError):  # the next write removes what is left
-            for name in catalog.files(before) - catalog.files(after):
+            for name in catalog.files(old_entries) - catalog.files(new_entries):
                 files.remove(self._root / name)
 
     def _sweep(self, txn: Any) -> None:
@@ -391,10 +402,10 @@ class LmdbStore(OnlineStore):
                 files.remove(self._root / name)
 
 
-def _decode_entries(old: _CatalogState, key: bytes, raw: bytes) -> Entries | None:
+def _decode_entries(old_state: _CatalogState, key: bytes, raw: bytes) -> Entries | None:
     """Decodes a view's entries. Returns None if corrupt, so other views stay readable."""
-    if old.raw.get(key) == raw:
-        return old.entries.get(key)
+    if old_state.raw.get(key) == raw:
+        return old_state.entries.get(key)
     try:
         return catalog.decode(raw)
     except DamagedData:
@@ -407,5 +418,5 @@ def _tail_file(path: Path) -> TailFile:
 
 def _file_name(version: Version, *parts: str) -> str:
     label = file_label(version.view)
-    *middle, kind = parts
-    return ".".join([label, str(version.number), *middle, secrets.token_hex(6), kind])
+    *middle_parts, extension = parts
+    return ".".join([label, str(version.number), *middle_parts, secrets.token_hex(6), extension])

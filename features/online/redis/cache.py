@@ -76,8 +76,8 @@ class RedisTier(CacheTier):
     def may_evict(self) -> bool:
         """Whether the server uses an ``allkeys-*`` eviction policy, as a cache should."""
         with self._answers():
-            memory: Any = self._client.info("memory")
-            return str(memory["maxmemory_policy"]).startswith("allkeys")
+            memory_info: Any = self._client.info("memory")
+            return str(memory_info["maxmemory_policy"]).startswith("allkeys")
 
     def _read(self, server: Any, keys: list[bytes]) -> list[bytes | None]:
         if self._cluster is None:
@@ -92,10 +92,13 @@ class RedisTier(CacheTier):
         self._find_servers()
         if self._cluster is None:
             return [(self._client, range(len(names)))]
-        by_node: dict[Any, list[int]] = defaultdict(list)
+        indexes_by_node: dict[Any, list[int]] = defaultdict(list)
         for index, name in enumerate(names):
-            by_node[self._cluster.get_node_from_key(self._prefix + name)].append(index)
-        return [(self._cluster.get_redis_connection(node), each) for node, each in by_node.items()]
+            indexes_by_node[self._cluster.get_node_from_key(self._prefix + name)].append(index)
+        return [
+            (self._cluster.get_redis_connection(node), indexes)
+            for node, indexes in indexes_by_node.items()
+        ]
 
     def _servers(self) -> list[Any]:
         self._find_servers()

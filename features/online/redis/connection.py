@@ -60,12 +60,12 @@ def _settings(options: RedisOptions) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def translate_errors(what: str) -> Iterator[None]:
+def translate_errors(subject: str) -> Iterator[None]:
     """Translates Redis errors into Unavailable."""
     try:
         yield
     except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
-        raise Unavailable(f"{what} cannot be reached: {error}", _error_hint(error)) from error
+        raise Unavailable(f"{subject} cannot be reached: {error}", _error_hint(error)) from error
 
 
 def _error_hint(error: Exception) -> str:

@@ -38,8 +38,8 @@ class Erasure:
             for name in names:
                 pipe.hmget(self._versions.piece_key(name), fields)
             counts = [sum(cell is not None for cell in row) for row in pipe.execute()]
-        cells = dict(zip(names, counts, strict=True))
-        return tuple(_reduce_tail_size(entry, cells) for entry in entries), sum(counts)
+        erased_counts = dict(zip(names, counts, strict=True))
+        return tuple(_reduce_tail_size(entry, erased_counts) for entry in entries), sum(counts)
 
     def apply(
         self, view: str, known: StoredVersions, after: Entries, keys: Collection[bytes]
@@ -47,11 +47,15 @@ class Erasure:
         """Deletes the cells atomically. Returns False if the versions changed concurrently."""
         tails = [entry.tail for entry in after if entry.tail is not None]
         heads = [name for entry in after for name in entry.heads if name is not None]
-        pieces = [*(tail.name for tail in tails), *heads]
+        piece_names = [*(tail.name for tail in tails), *heads]
         fields = [CELL + key for key in keys]
         return bool(
             self._erase_script(
-                keys=[self._versions.key(view), self._mark, *map(self._versions.piece_key, pieces)],
+                keys=[
+                    self._versions.key(view),
+                    self._mark,
+                    *map(self._versions.piece_key, piece_names),
+                ],
                 args=[
                     known.raw or b"",
                     encode(after),

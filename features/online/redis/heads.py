@@ -50,12 +50,14 @@ class RedisHeadWriter:
     def write(self, version: Version, partition: int, cells: Iterable[Cell], head: Head) -> None:
         """Upserts head cells and sets the position. Raises DamagedData if Redis lost data."""
         batches = self._portion.of(cells)
-        first = next(batches, {})
-        second = next(batches, None)
-        if second is None:
-            self._write_small(version, partition, first, head)
+        first_batch = next(batches, {})
+        second_batch = next(batches, None)
+        if second_batch is None:
+            self._write_small(version, partition, first_batch, head)
         else:
-            self._write_large(version, partition, itertools.chain((first, second), batches), head)
+            self._write_large(
+                version, partition, itertools.chain((first_batch, second_batch), batches), head
+            )
 
     def merge_overlays(self, view: str) -> StoredVersions:
         """Merges all pending overlays into their heads and returns the view's versions.
@@ -63,10 +65,10 @@ class RedisHeadWriter:
         This includes overlays left behind by crashed writers.
         """
         for _ in range(MAX_ATTEMPTS):
-            current = self._versions.now(view)
-            if pieces(current.entries) == files(current.entries):
-                return current
-            for entry in current.entries:
+            stored_versions = self._versions.now(view)
+            if pieces(stored_versions.entries) == files(stored_versions.entries):
+                return stored_versions
+            for entry in stored_versions.entries:
                 for partition in range(len(entry.heads)):
                     self._merge_overlay(entry.version, partition)
         raise contention_error(view)
@@ -76,13 +78,13 @@ class RedisHeadWriter:
     ) -> None:
         view, fields = version.view, [part for pair in cells.items() for part in pair]
         for _ in range(MAX_ATTEMPTS):
-            current, name = self._merge_overlay(version, partition)
+            stored_versions, name = self._merge_overlay(version, partition)
             if name is None:
                 self._create(version, partition)
                 continue
             status = self._write_script(
                 keys=[self._versions.key(view), self._versions.piece_key(name)],
-                args=[*self._script_args(current, name, head), *fields],
+                args=[*self._script_args(stored_versions, name, head), *fields],
             )
             if self._is_done(view, name, head, status):
                 return
@@ -112,22 +114,35 @@ class RedisHeadWriter:
         """Attaches a completed piece as a head's overlay, unless the head's offset is higher."""
         view = version.view
         for _ in range(MAX_ATTEMPTS):
-            current, name = self._merge_overlay(version, partition)
+            stored_versions, name = self._merge_overlay(version, partition)
             layer_names = overlay if name is None else f"{overlay} {name}"
-            new_entries = encode(with_head(current.entries, version, partition, layer_names))
-            base = self._versions.piece_key(name or overlay)
+            new_entries = encode(
+                with_head(stored_versions.entries, version, partition, layer_names)
+            )
+            base_key = self._versions.piece_key(name or overlay)
             status = self._attach_script(
-                keys=[self._versions.key(view), base, self._versions.piece_key(overlay)],
-                args=[*self._script_args(current, name or overlay, head), new_entries, cell_count],
+                keys=[self._versions.key(view), base_key, self._versions.piece_key(overlay)],
+                args=[
+                    *self._script_args(stored_versions, name or overlay, head),
+                    new_entries,
+                    cell_count,
+                ],
             )
             if self._is_done(view, name or overlay, head, status):
                 return
         raise contention_error(view)
 
-    def _script_args(self, current: StoredVersions, name: str, head: Head) -> list[bytes | int]:
+    def _script_args(
+        self, stored_versions: StoredVersions, name: str, head: Head
+    ) -> list[bytes | int]:
         """Builds the script arguments: versions, offset, minimum stored offset and position."""
         position = seal_cell(MARK, pack_head(head))
-        return [current.raw or b"", head.offset, self._written_offsets.get(name, 0), position]
+        return [
+            stored_versions.raw or b"",
+            head.offset,
+            self._written_offsets.get(name, 0),
+            position,
+        ]
 
     def _is_done(self, view: str, name: str, head: Head, status: int) -> bool:
         """Checks a script's result. Returns False if the versions changed, to request a retry."""
@@ -140,46 +155,48 @@ class RedisHeadWriter:
     def _merge_overlay(self, version: Version, partition: int) -> tuple[StoredVersions, str | None]:
         """Merges any overlay into a head, and returns the view's versions and the head's name."""
         for _ in range(MAX_ATTEMPTS):
-            current = self._versions.now(version.view)
-            name = entry_of(current.entries, version).heads[partition]
+            stored_versions = self._versions.now(version.view)
+            name = entry_of(stored_versions.entries, version).heads[partition]
             if name is None or len(layers(name)) == 1:
-                return current, name
-            if self._copied(version.view, current, *layers(name)):
+                return stored_versions, name
+            if self._copied(version.view, stored_versions, *layers(name)):
                 self._remove_overlay(version, partition, name)
         raise contention_error(version.view)
 
-    def _copied(self, view: str, current: StoredVersions, overlay: str, base: str) -> bool:
+    def _copied(self, view: str, stored_versions: StoredVersions, overlay: str, base: str) -> bool:
         """Copies an overlay into its head; returns False if the versions have changed."""
         keys = [self._versions.key(view), *map(self._versions.piece_key, (overlay, base))]
-        cursor, cells = b"0", _INITIAL_COPY_BATCH
+        cursor, batch_size = b"0", _INITIAL_COPY_BATCH
         while True:
-            reply = self._merge_script(keys=keys, args=[current.raw or b"", cursor, cells])
+            reply = self._merge_script(
+                keys=keys, args=[stored_versions.raw or b"", cursor, batch_size]
+            )
             if reply == STALE:
                 return False
             cursor, size = reply
             if cursor == b"0":
                 return True
-            capacity = cells * self._portion.size // max(size, 1)
-            cells = max(1, min(capacity, 2 * cells, _MAX_COPY_BATCH))
+            capacity = batch_size * self._portion.size // max(size, 1)
+            batch_size = max(1, min(capacity, 2 * batch_size, _MAX_COPY_BATCH))
 
     def _remove_overlay(self, version: Version, partition: int, name: str) -> None:
         def without_overlay(entries: Entries) -> Entries:
-            is_same = entry_of(entries, version).heads[partition] == name
-            base = layers(name)[-1]
-            return with_head(entries, version, partition, base) if is_same else entries
+            is_unchanged = entry_of(entries, version).heads[partition] == name
+            base_name = layers(name)[-1]
+            return with_head(entries, version, partition, base_name) if is_unchanged else entries
 
         self._versions.change(version.view, without_overlay)
 
     def _create(self, version: Version, partition: int) -> None:
         """Creates an empty head if the partition does not have one."""
         name = _new_name()
-        initial = seal_cell(MARK, pack_head(Head(0, None, version.cut)))
+        initial_position = seal_cell(MARK, pack_head(Head(0, None, version.cut)))
 
         def with_new_head(entries: Entries) -> Entries:
-            exists = entry_of(entries, version).heads[partition] is not None
-            return entries if exists else with_head(entries, version, partition, name)
+            has_head = entry_of(entries, version).heads[partition] is not None
+            return entries if has_head else with_head(entries, version, partition, name)
 
-        self._versions.change(version.view, with_new_head, Piece(HEAD, name, initial))
+        self._versions.change(version.view, with_new_head, Piece(HEAD, name, initial_position))
 
 
 def _new_name() -> str:

@@ -125,15 +125,17 @@ class RedisStore(OnlineStore):
 
         Pieces of any view that are still being written are removed too, and their writers fail.
         """
-        erased, cells = set(keys), 0
+        keys_to_erase, erased_count = set(keys), 0
         with translate_errors(f"the version list of view {view}"):
             for _ in range(versions.MAX_ATTEMPTS):
-                current = self._heads.merge_overlays(view)
-                new_entries, count = self._erasure.plan(current.entries, erased)
-                cells = max(cells, count)  # a response may have been lost
-                if not count or self._erasure.apply(view, current, new_entries, erased):
+                stored_versions = self._heads.merge_overlays(view)
+                new_entries, count = self._erasure.plan(stored_versions.entries, keys_to_erase)
+                erased_count = max(erased_count, count)  # a response may have been lost
+                if not count or self._erasure.apply(
+                    view, stored_versions, new_entries, keys_to_erase
+                ):
                     self._erasure.finish()
-                    return cells
+                    return erased_count
         raise versions.contention_error(view)
 
     def remains(self) -> tuple[str, ...]:
@@ -167,9 +169,9 @@ class RedisStore(OnlineStore):
     def _parse_replies(
         self, queries: dict[str, ViewQuery], entities: Sequence[EntityKey], replies: list[Any]
     ) -> list[EntityCells]:
-        rest = iter(replies[1:])
-        by_view = {view: query.parse(rest) for view, query in queries.items()}
-        return [by_view[view][key] for view, key in entities]
+        cell_replies = iter(replies[1:])
+        cells_by_view = {view: query.parse(cell_replies) for view, query in queries.items()}
+        return [cells_by_view[view][key] for view, key in entities]
 
     def _discard(self, name: str, version: Version) -> None:
         """Deletes an unreferenced tail. If that fails, its TTL eventually removes it."""
@@ -198,52 +200,57 @@ class ViewQuery:
         if self.entry is None:
             return dict.fromkeys(self.keys, _UNPUBLISHED)
         entry, version = self.entry, self.entry.version
-        tail = self._verify_cells(next(replies))[1:]
+        tail_cells = self._verify_cells(next(replies))[1:]
         heads: list[Sequence[bytes | None]] = []
         positions: list[Head] = []
         for name in entry.heads:
             if name is None:
-                heads.append([None] * len(tail))
+                heads.append([None] * len(tail_cells))
                 positions.append(Head(0, None, version.cut))
                 continue
-            mark, *cells = self._verify_cells(next(replies))
+            marker, *cells = self._verify_cells(next(replies))
             positions.append(
-                unpack_head(unseal_cell(MARK, mark or b"", f"a head of view {self.view}"))
+                unpack_head(unseal_cell(MARK, marker or b"", f"a head of view {self.view}"))
             )
             for _ in versions.layers(name)[1:]:
-                base = self._verify_cells(next(replies))[1:]
-                cells = [b if cell is None else cell for cell, b in zip(cells, base, strict=True)]
+                base_cells = self._verify_cells(next(replies))[1:]
+                cells = [
+                    base_cell if cell is None else cell
+                    for cell, base_cell in zip(cells, base_cells, strict=True)
+                ]
             heads.append(cells)
-        by_key = zip(*heads, strict=True) if heads else ((),) * len(tail)
+        head_cells_per_key = zip(*heads, strict=True) if heads else ((),) * len(tail_cells)
         head_positions = tuple(positions)
         return {
             key: EntityCells(version, cell, tuple(head_cells), head_positions)
-            for key, cell, head_cells in zip(self.keys, tail, by_key, strict=True)
+            for key, cell, head_cells in zip(self.keys, tail_cells, head_cells_per_key, strict=True)
         }
 
     def _verify_cells(self, reply: list[bytes | None]) -> list[bytes | None]:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
-        mark, *raw = reply
-        if not mark:
+        marker, *raw_cells = reply
+        if not marker:
             raise damage_error(f"a version of view {self.view}")
         description = f"a cell of view {self.view}"
         cells = [
             None if cell is None else unseal_cell(key, cell, description)
-            for key, cell in zip(self.keys, raw, strict=True)
+            for key, cell in zip(self.keys, raw_cells, strict=True)
         ]
-        return [mark, *cells]
+        return [marker, *cells]
 
 
 def build_queries(
-    entities: Sequence[EntityKey], cache: Mapping[str, StoredVersions], at: int
+    entities: Sequence[EntityKey], cache: Mapping[str, StoredVersions], query_time: int
 ) -> dict[str, ViewQuery]:
     """Groups entities into one query per view, using the cached versions."""
     queries: dict[str, ViewQuery] = {}
     for view, key in entities:
         if view not in queries:
-            current = cache.get(view) or StoredVersions()
-            version = catalog.version_at(catalog.published_versions(current.entries), at)
-            entry = None if version is None else catalog.entry_of(current.entries, version)
-            queries[view] = ViewQuery(view, current, entry)
+            stored_versions = cache.get(view) or StoredVersions()
+            version = catalog.version_at(
+                catalog.published_versions(stored_versions.entries), query_time
+            )
+            entry = None if version is None else catalog.entry_of(stored_versions.entries, version)
+            queries[view] = ViewQuery(view, stored_versions, entry)
         queries[view].keys[key] = None
     return queries

@@ -83,25 +83,33 @@ class Versions:
     def now(self, view: str) -> StoredVersions:
         """Fetches a view's versions from Redis and updates the cache."""
         raw: Any = self._client.get(self.key(view))
-        current = self.seen.get(view)
-        return current if current is not None and current.raw == raw else self.see(view, raw)
+        stored_versions = self.seen.get(view)
+        return (
+            stored_versions
+            if stored_versions is not None and stored_versions.raw == raw
+            else self.see(view, raw)
+        )
 
     def see(self, view: str, raw: bytes | None) -> StoredVersions:
         """Decodes, caches and returns a view's versions."""
-        current = self.seen[view] = StoredVersions(raw, decode(raw)) if raw else StoredVersions()
-        return current
+        stored_versions = self.seen[view] = (
+            StoredVersions(raw, decode(raw)) if raw else StoredVersions()
+        )
+        return stored_versions
 
     def change(
         self, view: str, change: Callable[[Entries], Entries], new: Piece | None = None
     ) -> None:
         """Replaces a view's versions and pieces; retries if another process changed them."""
         for _ in range(MAX_ATTEMPTS):
-            current = self.now(view)
-            new_entries = change(current.entries)
-            if new_entries == current.entries:
+            stored_versions = self.now(view)
+            new_entries = change(stored_versions.entries)
+            if new_entries == stored_versions.entries:
                 return
-            obsolete = sorted(pieces(current.entries) - pieces(new_entries))
-            status = self._compare_and_set(view, current, encode(new_entries), new, obsolete)
+            obsolete_pieces = sorted(pieces(stored_versions.entries) - pieces(new_entries))
+            status = self._compare_and_set(
+                view, stored_versions, encode(new_entries), new, obsolete_pieces
+            )
             if status == LOST:
                 raise damage_error(f"the tail of view {view}")
             if status != STALE:
@@ -111,17 +119,17 @@ class Versions:
     def _compare_and_set(
         self,
         view: str,
-        current: StoredVersions,
+        stored_versions: StoredVersions,
         new_entries: bytes,
-        new: Piece | None,
-        obsolete: list[str],
+        new_piece: Piece | None,
+        obsolete_pieces: list[str],
     ) -> int:
         key = self.key(view)
-        kind, mark = (new.kind, new.mark) if new else ("", b"")
-        created = self.piece_key(new.name) if new else key
+        kind, marker = (new_piece.kind, new_piece.mark) if new_piece else ("", b"")
+        new_piece_key = self.piece_key(new_piece.name) if new_piece else key
         status = self._change_script(
-            keys=[key, created, *map(self.piece_key, obsolete)],
-            args=[current.raw or b"", new_entries, kind, mark],
+            keys=[key, new_piece_key, *map(self.piece_key, obsolete_pieces)],
+            args=[stored_versions.raw or b"", new_entries, kind, marker],
         )
         return int(status)
 
@@ -136,8 +144,8 @@ class Versions:
             pipe.expire(key, UNFINISHED_TTL_S)
             pipe.execute()
         # A retried HSET may report no new fields, so this is a lower bound.
-        added = sum(self._write_batch(key, batch) for batch in batches)
-        count = int(self._count_script(keys=[key], args=[added]))
+        added_count = sum(self._write_batch(key, batch) for batch in batches)
+        count = int(self._count_script(keys=[key], args=[added_count]))
         if count == LOST:
             raise Unavailable(
                 "Redis lost part of a version while it was being written",

@@ -36,7 +36,7 @@ class GuardedReads(OnlineReads):
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         return _read_in_batches(
-            entities, lambda part: self._breaker.call(lambda: self._store.read(part, at))
+            entities, lambda batch: self._breaker.call(lambda: self._store.read(batch, at))
         )
 
 
@@ -61,21 +61,21 @@ class TimelyReads(OnlineReads):
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         return _read_in_batches(
-            entities, lambda part: self._call_with_deadline(lambda store: store.read(part, at))
+            entities, lambda batch: self._call_with_deadline(lambda store: store.read(batch, at))
         )
 
-    def _call_with_deadline(self, query: Callable[[OnlineReads], Result]) -> Result:
+    def _call_with_deadline(self, run_query: Callable[[OnlineReads], Result]) -> Result:
         deadline = current_deadline()
         if deadline is NO_DEADLINE:
-            return query(self._store)
-        remaining = min(deadline.left() * 4 // 5, _MAX_WAIT)
-        for limit, store in self._limited:
-            if limit <= remaining:
-                return query(store)
-        if remaining > 0:
-            future = self._threads.submit(query, self._store)
+            return run_query(self._store)
+        remaining_us = min(deadline.left() * 4 // 5, _MAX_WAIT)
+        for timeout_us, store in self._limited:
+            if timeout_us <= remaining_us:
+                return run_query(store)
+        if remaining_us > 0:
+            future = self._threads.submit(run_query, self._store)
             try:
-                return future.result(remaining / SECOND)
+                return future.result(remaining_us / SECOND)
             except TimeoutError:
                 future.cancel()
         raise DeadlinePassed(
@@ -90,7 +90,7 @@ def _read_in_batches(
 ) -> Sequence[EntityCells | None]:
     if len(entities) <= _BATCH_SIZE:
         return read(entities)
-    parts = (
+    batches = (
         entities[start : start + _BATCH_SIZE] for start in range(0, len(entities), _BATCH_SIZE)
     )
-    return [result for part in parts for result in read(part)]
+    return [result for batch in batches for result in read(batch)]

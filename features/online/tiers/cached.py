@@ -108,7 +108,7 @@ class CachedReads(OnlineReads):
 
     def __init__(
         self,
-        below: OnlineReads,
+        backend: OnlineReads,
         tier: CacheTier,
         clock: Clock,
         *,
@@ -116,7 +116,7 @@ class CachedReads(OnlineReads):
         life_us: int,
         breaker: Breaker | None = None,
     ) -> None:
-        self._backend = below
+        self._backend = backend
         self._tier = tier
         self._clock = clock
         self._name = name
@@ -132,14 +132,14 @@ class CachedReads(OnlineReads):
         because versions are immutable. Otherwise raises Unavailable.
         """
         now = self._clock.now()
-        latest = self._versions.get(view)
-        if latest is None or not 0 <= now - latest[0] < SECOND:
+        cached_versions = self._versions.get(view)
+        if cached_versions is None or not 0 <= now - cached_versions[0] < SECOND:
             try:
-                latest = self._versions[view] = now, self._backend.versions(view)
+                cached_versions = self._versions[view] = now, self._backend.versions(view)
             except Unavailable:
-                if latest is None or now - latest[0] >= self._life:
+                if cached_versions is None or now - cached_versions[0] >= self._life:
                     raise
-        return latest[1]
+        return cached_versions[1]
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         versions = self._versions_at({view for view, _ in entities}, at)
@@ -151,21 +151,21 @@ class CachedReads(OnlineReads):
                 lookups[cache_key(version, key)] = (view, key), version
             else:
                 results[view, key] = EntityCells() if view in versions else None
-        cached = self._flights.get(
+        cells_by_cache_key = self._flights.get(
             list(lookups), lambda names: self._read_through(names, lookups, at)
         )
-        if self._has_version_changed(cached, lookups):
+        if self._has_version_changed(cells_by_cache_key, lookups):
             with contextlib.suppress(Unavailable):
                 return self._backend.read(entities, at)
-        results |= {lookups[name][0]: result for name, result in cached.items()}
-        return [results[each] for each in entities]
+        results |= {lookups[name][0]: result for name, result in cells_by_cache_key.items()}
+        return [results[entity] for entity in entities]
 
-    def _versions_at(self, views: Iterable[str], at: int) -> dict[str, Version | None]:
+    def _versions_at(self, views: Iterable[str], query_time: int) -> dict[str, Version | None]:
         """Returns the version to read for each view, omitting views whose versions are unknown."""
         versions: dict[str, Version | None] = {}
         for view in views:
             with contextlib.suppress(Unavailable):
-                versions[view] = catalog.version_at(self.versions(view), at)
+                versions[view] = catalog.version_at(self.versions(view), query_time)
         return versions
 
     def _has_version_changed(
@@ -181,24 +181,30 @@ class CachedReads(OnlineReads):
         return has_changed
 
     def _read_through(
-        self, names: list[bytes], lookups: Lookups, at: int
+        self, names: list[bytes], lookups: Lookups, query_time: int
     ) -> dict[bytes, EntityCells | None]:
         """Reads from the cache, then fetches the misses from the backend and caches them."""
         result: dict[bytes, EntityCells | None] = dict.fromkeys(names)
-        result |= self._kept(names, lookups, at)
-        missing = [name for name in names if result[name] is None]
-        if missing:
+        result |= self._kept(names, lookups, query_time)
+        missing_names = [name for name in names if result[name] is None]
+        if missing_names:
             with contextlib.suppress(Unavailable):
-                responses = self._backend.read([lookups[name][0] for name in missing], at)
-                for name, cells in zip(missing, responses, strict=True):
+                responses = self._backend.read(
+                    [lookups[name][0] for name in missing_names], query_time
+                )
+                for name, cells in zip(missing_names, responses, strict=True):
                     if cells is not None and cells.origin is None:  # directly from the store
-                        origin = self._origin("store", cells, lookups[name][0][1], at)
+                        origin = self._origin("store", cells, lookups[name][0][1], query_time)
                         cells = dataclasses.replace(cells, origin=origin)
                     result[name] = cells
-                self._keep([(result[name], lookups[name][0][1]) for name in missing], at)
+                self._keep(
+                    [(result[name], lookups[name][0][1]) for name in missing_names], query_time
+                )
         return result
 
-    def _kept(self, names: list[bytes], lookups: Lookups, at: int) -> dict[bytes, EntityCells]:
+    def _kept(
+        self, names: list[bytes], lookups: Lookups, query_time: int
+    ) -> dict[bytes, EntityCells]:
         try:
             payloads = self._breaker.call(lambda: self._tier.get(names))
         except Unavailable:
@@ -209,16 +215,16 @@ class CachedReads(OnlineReads):
             entry = None if raw is None else unpack_result(name, raw, version)
             if entry is not None:
                 origin = self._origin(self._name, entry[0], key, entry[1])
-                if origin.fetched <= at < origin.until:
+                if origin.fetched <= query_time < origin.until:
                     results[name] = dataclasses.replace(entry[0], origin=origin)
         return results
 
-    def _keep(self, results: Iterable[tuple[EntityCells | None, bytes]], at: int) -> None:
+    def _keep(self, results: Iterable[tuple[EntityCells | None, bytes]], query_time: int) -> None:
         items: list[CacheItem] = []
         for result, key in results:
             if result is None or result.version is None or result.origin is None:
                 continue
-            ttl_us = result.origin.until - at
+            ttl_us = result.origin.until - query_time
             if ttl_us > 0:
                 name = cache_key(result.version, key)
                 items.append((name, pack_result(name, result, result.origin.fetched), ttl_us))
@@ -227,9 +233,9 @@ class CachedReads(OnlineReads):
                 self._breaker.call(lambda: self._tier.put(items))
 
     def _origin(self, tier: str, result: EntityCells, key: bytes, fetched_at: int) -> Origin:
-        is_known = result.tail is not None or any(cell is not None for cell in result.heads)
+        has_cells = result.tail is not None or any(cell is not None for cell in result.heads)
         return Origin(
-            tier, fetched_at, fetched_at + shared_life(self._life, key, is_known=is_known)
+            tier, fetched_at, fetched_at + shared_life(self._life, key, is_known=has_cells)
         )
 
 
@@ -296,8 +302,8 @@ class SingleFlight(Generic[Key, Value]):
         # Wait only after fetching: two threads may need each other's keys.
         for key, future in in_flight.items():
             values[key] = _landed(future)
-        missed = [key for key in in_flight if values[key] is None]
-        return values | dict(fetch(missed)) if missed else values
+        unresolved_keys = [key for key in in_flight if values[key] is None]
+        return values | dict(fetch(unresolved_keys)) if unresolved_keys else values
 
     def _claim(
         self, keys: Sequence[Key]
