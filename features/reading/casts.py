@@ -40,8 +40,8 @@ def cast_column(
 
     ``values`` is an Arrow array or a list of JSON values.
     """
-    converted = _convert(column, apply_read_as(column, values), dtype)
-    return clamp_to_calendar(column, converted) if dtype == "time" else converted
+    typed_values = _convert(column, apply_read_as(column, values), dtype)
+    return clamp_to_calendar(column, typed_values) if dtype == "time" else typed_values
 
 
 def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
@@ -69,14 +69,14 @@ def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
     return cast(column, values)
 
 
-def kind_of(arrow: pa.DataType) -> str:
+def kind_of(arrow_type: pa.DataType) -> str:
     """Returns an Arrow type's kind as used in ``CASTS``, falling back to the type's name."""
     kinds = (
         kind
         for kind, predicates in _KINDS.items()
-        if any(predicate(arrow) for predicate in predicates)
+        if any(predicate(arrow_type) for predicate in predicates)
     )
-    return next(kinds, str(arrow))
+    return next(kinds, str(arrow_type))
 
 
 def _cast_directly(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
@@ -88,29 +88,31 @@ def _cast_directly(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
 
 def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
     """Parses floats after stripping the column's unit symbol. 12% becomes 0.12."""
-    texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
+    strings, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit is None:
-        return parse_floats(column, texts)
-    numbers = parse_floats(column, strip_unit(texts, unit))
+        return parse_floats(column, strings)
+    numbers = parse_floats(column, strip_unit(strings, unit))
     if unit != "%":
         return numbers
     # Moving the decimal point gives the float that the fraction would have; dividing does not.
-    digits = pc.cast(numbers, pa.string())
-    is_plain = pc.match_substring_regex(digits, r"^-?[\d.]+$")
-    scaled_strings = pc.binary_join_element_wise(pc.if_else(is_plain, digits, "0"), "e-2", "")
-    fractions = pc.if_else(
-        is_plain, pc.cast(scaled_strings, pa.float64()), pc.divide(numbers, 100.0)
+    number_strings = pc.cast(numbers, pa.string())
+    is_plain_decimal = pc.match_substring_regex(number_strings, r"^-?[\d.]+$")
+    scaled_strings = pc.binary_join_element_wise(
+        pc.if_else(is_plain_decimal, number_strings, "0"), "e-2", ""
     )
-    return pc.if_else(pc.match_substring(texts, "%"), fractions, numbers)
+    fractions = pc.if_else(
+        is_plain_decimal, pc.cast(scaled_strings, pa.float64()), pc.divide(numbers, 100.0)
+    )
+    return pc.if_else(pc.match_substring(strings, "%"), fractions, numbers)
 
 
 def _parse_ints(column: Column, values: pa.Array) -> pa.Array:
-    texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
+    strings, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit == "%":
         raise column.refused(
             " contains percentages, so it cannot be read as int", "Declare the column as float."
         )
-    return parse_ints(column, texts if unit is None else strip_unit(texts, unit))
+    return parse_ints(column, strings if unit is None else strip_unit(strings, unit))
 
 
 def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
@@ -125,31 +127,33 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
 def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
     """Casts integral floats to int64. Integer columns with nulls are often stored as floats."""
     numbers = _widen_floats(column, numbers)
-    exact = pc.and_(
+    is_exact = pc.and_(
         pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _MAX_EXACT_INT)
     )
-    bad_row = pc.index(pc.fill_null(exact, True), False).as_py()
+    bad_row = pc.index(pc.fill_null(is_exact, True), False).as_py()
     if bad_row >= 0:
         raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not int", HINTS["int"])
     return pc.cast(numbers, pa.int64())
 
 
 def _ints_as_bools(column: Column, numbers: pa.Array) -> pa.Array:
-    non_null = numbers.drop_null()
-    bad_row = pc.index(pc.is_in(non_null, pa.array([0, 1], numbers.type)), False).as_py()
+    non_null_numbers = numbers.drop_null()
+    bad_row = pc.index(pc.is_in(non_null_numbers, pa.array([0, 1], numbers.type)), False).as_py()
     if bad_row >= 0:
-        raise column.refused(f": {non_null[bad_row].as_py()} is not bool", HINTS["bool"])
+        raise column.refused(f": {non_null_numbers[bad_row].as_py()} is not bool", HINTS["bool"])
     return pc.cast(numbers, pa.bool_())
 
 
-def _decimal_cast(read: Cast) -> Cast:
+def _decimal_cast(parse: Cast) -> Cast:
     """Converts decimals through text: Arrow's cast to float is often wrong in the last digit."""
-    return lambda column, numbers: read(replace(column, decimal="."), pc.cast(numbers, pa.string()))
+    return lambda column, numbers: parse(
+        replace(column, decimal="."), pc.cast(numbers, pa.string())
+    )
 
 
 def _format_uuids(column: Column, values: pa.Array) -> pa.Array:
-    texts = [None if v is None else str(uuid.UUID(bytes=v)) for v in values.storage.to_pylist()]
-    return pa.array(texts, pa.string())
+    strings = [None if v is None else str(uuid.UUID(bytes=v)) for v in values.storage.to_pylist()]
+    return pa.array(strings, pa.string())
 
 
 def _decode_bytes(column: Column, values: pa.Array) -> pa.Array:
@@ -188,10 +192,12 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
 
 def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
     """Widens floats that represent integers or times to float64, replacing NaN with null."""
-    bits, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
-    if limit := _MAX_EXACT_INT_BY_BITS.get(bits):
-        what = f"column {column.name!r} is stored as float{bits}, which rounds numbers above"
-        column.remarks.add(f"{what} {limit:,},", pc.greater(pc.abs(numbers), limit).true_count)
+    bit_width, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
+    if limit := _MAX_EXACT_INT_BY_BITS.get(bit_width):
+        message = (
+            f"column {column.name!r} is stored as float{bit_width}, which rounds numbers above"
+        )
+        column.remarks.add(f"{message} {limit:,},", pc.greater(pc.abs(numbers), limit).true_count)
     return pc.if_else(pc.is_nan(numbers), pa.scalar(None, pa.float64()), numbers)
 
 
@@ -216,20 +222,24 @@ def _build_nested(
     """Builds lists, or maps if ``keys`` is given, casting each element like a scalar."""
     sizes = pc.fill_null(lengths, 0).to_numpy(zero_copy_only=False)
     offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
-    converted = cast_column(column.of_elements(offsets.to_numpy()), elements, element_of(dtype))
-    nulls = lengths.is_null() if lengths.null_count else None
+    typed_elements = cast_column(
+        column.of_elements(offsets.to_numpy()), elements, element_of(dtype)
+    )
+    null_mask = lengths.is_null() if lengths.null_count else None
     if keys is None:
-        return pa.ListArray.from_arrays(offsets, converted, to_arrow(dtype), mask=nulls)
+        return pa.ListArray.from_arrays(offsets, typed_elements, to_arrow(dtype), mask=null_mask)
     try:
-        texts = keys.cast(pa.string())
-        return pa.MapArray.from_arrays(offsets, texts, converted, to_arrow(dtype), mask=nulls)
+        key_strings = keys.cast(pa.string())
+        return pa.MapArray.from_arrays(
+            offsets, key_strings, typed_elements, to_arrow(dtype), mask=null_mask
+        )
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
         raise column.refused(f" is not {dtype}", "Use strings as keys.") from None
 
 
-def _parse_json_cells(column: Column, texts: pa.Array) -> list[Any]:
+def _parse_json_cells(column: Column, strings: pa.Array) -> list[Any]:
     values = []
-    for row, text in enumerate(texts.to_pylist()):
+    for row, text in enumerate(strings.to_pylist()):
         try:
             values.append(orjson.loads(text) if text else None)
         except orjson.JSONDecodeError:
@@ -242,17 +252,19 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     """Casts JSON values. Strings can be parsed as any type, but ``str`` accepts only strings."""
     if "<" in dtype:
         return _cast_nested_json(column, values, dtype)
-    kinds = {type(value) for value in values} - {type(None)}
-    if kinds <= {str}:
+    value_types = {type(value) for value in values} - {type(None)}
+    if value_types <= {str}:
         return _convert(column, pa.array(values, pa.string()), dtype)
-    if not kinds <= _ALLOWED_JSON_TYPES[dtype]:
-        invalid_types = kinds - _ALLOWED_JSON_TYPES[dtype]
+    if not value_types <= _ALLOWED_JSON_TYPES[dtype]:
+        invalid_types = value_types - _ALLOWED_JSON_TYPES[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in invalid_types)
         raise column.bad_value(row, values[row], f"is not {dtype}", HINTS[dtype])
-    if str in kinds:
-        texts = [value if type(value) is str else None for value in values]
-        others = [None if type(value) is str else value for value in values]
-        return pc.coalesce(_cast_json(column, texts, dtype), _cast_json(column, others, dtype))
+    if str in value_types:
+        strings = [value if type(value) is str else None for value in values]
+        non_strings = [None if type(value) is str else value for value in values]
+        return pc.coalesce(
+            _cast_json(column, strings, dtype), _cast_json(column, non_strings, dtype)
+        )
     try:
         return cast_column(column, pa.array(values), dtype)
     except BadColumn:

@@ -27,31 +27,31 @@ def apply_read_as(column: Column, values: Any) -> Any:
     kind = values.type.value_type if pa.types.is_dictionary(values.type) else values.type
     if kind not in (pa.string(), pa.large_string(), pa.string_view()):
         return values
-    texts = values.cast(pa.string())
+    strings = values.cast(pa.string())
     null_markers = pa.array(
-        [text for text, new in replacements.items() if new is None], pa.string()
+        [text for text, target in replacements.items() if target is None], pa.string()
     )
-    what = f"column {column.name!r} was converted to null by read_as="
-    column.remarks.add(what, pc.sum(pc.is_in(texts, null_markers)).as_py() or 0)
-    return replace_values(texts, replacements)
+    message = f"column {column.name!r} was converted to null by read_as="
+    column.remarks.add(message, pc.sum(pc.is_in(strings, null_markers)).as_py() or 0)
+    return replace_values(strings, replacements)
 
 
-def replace_values(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
+def replace_values(strings: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
     """Replaces strings that exactly match a key in ``replacements``."""
     if not replacements:
-        return texts
-    indices = pc.index_in(texts, pa.array(list(replacements), pa.string()))
-    new = pa.array(list(replacements.values()), pa.string()).take(indices)
-    return pc.if_else(indices.is_valid(), new, texts)
+        return strings
+    indices = pc.index_in(strings, pa.array(list(replacements), pa.string()))
+    new_values = pa.array(list(replacements.values()), pa.string()).take(indices)
+    return pc.if_else(indices.is_valid(), new_values, strings)
 
 
-def strip_unit(texts: pa.Array, unit: str) -> pa.Array:
+def strip_unit(strings: pa.Array, unit: str) -> pa.Array:
     """Removes a unit before or after numbers. ``-$5``, ``$-5`` and ``($5)`` all become -5."""
-    symbol = "".join(re.escape(letter) if letter.isascii() else letter for letter in unit)
+    unit_pattern = "".join(re.escape(char) if char.isascii() else char for char in unit)
     for pattern, replacement in (
         (r"^\s*\((.*)\)\s*$", r"-\1"),
-        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{symbol}{_SPACES}(.)", r"\1\2"),
-        (rf"(\d-?){_SPACES}{symbol}\s*$", r"\1"),
+        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{unit_pattern}{_SPACES}(.)", r"\1\2"),
+        (rf"(\d-?){_SPACES}{unit_pattern}\s*$", r"\1"),
     ):
-        texts = pc.replace_substring_regex(texts, pattern, replacement)
-    return texts
+        strings = pc.replace_substring_regex(strings, pattern, replacement)
+    return strings

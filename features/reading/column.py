@@ -58,7 +58,7 @@ class Remarks:
 
     def texts(self) -> tuple[str, ...]:
         """Returns one message per warning."""
-        messages = (f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
+        messages = (f"{warning} in {rows:,} of the rows" for warning, rows in self.counts.items())
         return (*dict.fromkeys(self.sentences), *messages)
 
 
@@ -120,12 +120,12 @@ class Column:
 
     def find_first_invalid(self, values: pa.Array, convert: Callable[[pa.Array], Any]) -> int:
         """Finds the first row that fails to convert, using binary search."""
-        good, bad = 0, len(values)
-        while bad - good > 1:
-            middle = (good + bad) // 2
+        low, high = 0, len(values)
+        while high - low > 1:
+            middle = (low + high) // 2
             try:
-                convert(values.slice(good, middle - good))
-                good = middle
+                convert(values.slice(low, middle - low))
+                low = middle
             except pa.ArrowInvalid:
-                bad = middle
-        return good
+                high = middle
+        return low

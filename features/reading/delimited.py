@@ -61,36 +61,44 @@ class DelimitedRows(TextTableReader):
 
         Raises BadInput for stray quotes. Large files are checked only after the last batch.
         """
-        check = cache(partial(check_quotes, self.file, self.encoding, self.layout))
+        check_quotes_once = cache(partial(check_quotes, self.file, self.encoding, self.layout))
         # A preview of a large file should not have to wait until all of it is checked.
-        is_small = self.file.path.stat().st_size <= _BLOCK_BYTES
-        remarks = check() if is_small else ()
-        lines: list[ExtraRow] = []
+        fits_in_one_block = self.file.path.stat().st_size <= _BLOCK_BYTES
+        remarks = check_quotes_once() if fits_in_one_block else ()
+        skipped_rows: list[ExtraRow] = []
         first_row = 1
         try:
-            for columns in self._batches(names, lines):
-                piece = self.piece(names, columns, first_row, lines)
-                yield replace(piece, remarks=(*remarks, *piece.remarks))
+            for columns in self._batches(names, skipped_rows):
+                batch = self.piece(names, columns, first_row, skipped_rows)
+                yield replace(batch, remarks=(*remarks, *batch.remarks))
                 first_row, remarks = first_row + len(columns[0]), ()
-                lines.clear()
+                skipped_rows.clear()
         except (BadInput, pa.ArrowInvalid, python_csv.Error):
-            check()  # a stray quote is the more useful explanation
+            check_quotes_once()  # a stray quote is the more useful explanation
             raise
-        if remarks := remarks if is_small else check():
+        if remarks := remarks if fits_in_one_block else check_quotes_once():
             columns = [pa.array([], pa.string()) for _ in names]
             yield Piece(dict(zip(names, columns, strict=True)), 0, first_row, remarks=remarks)
 
-    def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
-        """Yields batches of all columns. Skipped note and total lines are added to ``lines``."""
-        read, rows_read = self._read_with_python if self.layout.spaced else self._read_with_arrow, 0
+    def _batches(
+        self, names: Sequence[str], skipped_rows: list[ExtraRow]
+    ) -> Iterator[list[pa.Array]]:
+        """Yields batches of all columns.
+
+        Skipped note and total lines are added to ``skipped_rows``.
+        """
+        read_batches, rows_read = (
+            self._read_with_python if self.layout.spaced else self._read_with_arrow,
+            0,
+        )
         try:
-            for columns in read(names, None):
+            for columns in read_batches(names, None):
                 yield columns
                 rows_read += len(columns[0])
         except _FieldCountError:
             # Looking at every line is slow, so it is only done for the files that need it.
             try:
-                for columns in read(names, partial(self._blank_out_notes, lines)):
+                for columns in read_batches(names, partial(self._blank_out_notes, skipped_rows)):
                     if rows_read < len(columns[0]):
                         yield [column[rows_read:] for column in columns]
                     rows_read = max(0, rows_read - len(columns[0]))
@@ -102,29 +110,29 @@ class DelimitedRows(TextTableReader):
     ) -> Iterator[bytes]:
         """Substitutes empty rows for note and total lines that have the wrong field count."""
         separator = self.layout.separator
-        empty = f"{separator * (len(self.names) - 1)}\n".encode()
-        pending: list[tuple[int, bytes, list[str]]] = []
+        empty_line = f"{separator * (len(self.names) - 1)}\n".encode()
+        pending_lines: list[tuple[int, bytes, list[str]]] = []
 
         def flush_pending(*, is_at_end: bool) -> Iterator[bytes]:
-            for number, line, cells in pending:
+            for line_number, line, cells in pending_lines:
                 text = next(filter(None, map(str.strip, cells)), "")
                 # A last line without its end may be what is left of a row.
-                is_whole = is_at_end and line.endswith(b"\n")
-                if text and (kind := classify_line(cells, is_at_end=is_whole)):
-                    skipped_rows.append(ExtraRow(f"line {number}", kind, text))
-                    yield empty
+                is_complete_line = is_at_end and line.endswith(b"\n")
+                if text and (kind := classify_line(cells, is_at_end=is_complete_line)):
+                    skipped_rows.append(ExtraRow(f"line {line_number}", kind, text))
+                    yield empty_line
                 else:
                     yield line
-            pending.clear()
+            pending_lines.clear()
 
         is_quoted = False
-        for number, line in enumerate(lines, 1):
+        for line_number, line in enumerate(lines, 1):
             was_quoted, is_quoted = is_quoted, is_quoted ^ self._toggles_quotes(line)
-            if number > self.layout.lines and not (was_quoted or is_quoted):
+            if line_number > self.layout.lines and not (was_quoted or is_quoted):
                 text = line.decode(errors="replace").replace("\r", "")
                 cells = next(python_csv.reader([text], delimiter=separator), [])
                 if len(cells) != len(self.names):
-                    pending.append((number, line, cells))
+                    pending_lines.append((line_number, line, cells))
                     continue
             yield from flush_pending(is_at_end=False)
             yield line
@@ -134,7 +142,7 @@ class DelimitedRows(TextTableReader):
         return (line.count(b'"') - line.count(b'\\"') * self.layout.escaped) % 2 == 1
 
     def _read_with_arrow(
-        self, names: Sequence[str], clean: LineFilter | None
+        self, names: Sequence[str], line_filter: LineFilter | None
     ) -> Iterator[list[pa.Array]]:
         columns = [str(index) for index in range(len(self.names))]
         # Other columns only help to recognize totals, so their encoding does not matter.
@@ -157,9 +165,9 @@ class DelimitedRows(TextTableReader):
             newlines_in_values=True,
         )
         if self.layout.has_blank or self.layout.escaped:
-            clean = partial(self._clean_lines, clean or iter)
+            line_filter = partial(self._clean_lines, line_filter or iter)
         try:
-            with plain_text(self.file, self.encoding, clean) as text:
+            with plain_text(self.file, self.encoding, line_filter) as text:
                 for batch in csv.open_csv(text, read_options, parse_options, options):
                     yield list(batch.columns)
         except (pa.ArrowInvalid, OSError, UnicodeDecodeError) as error:
@@ -172,30 +180,34 @@ class DelimitedRows(TextTableReader):
         In backslash-escaped files, also removes ``\\N`` (null), which Arrow would read as N.
         """
         separator = re.escape(self.layout.separator).encode()
-        null = re.compile(rb"(?:^|(?<=" + separator + rb"))\\N(?=" + separator + rb"|\r?\n|$)")
+        null_pattern = re.compile(
+            rb"(?:^|(?<=" + separator + rb"))\\N(?=" + separator + rb"|\r?\n|$)"
+        )
         is_quoted = False
-        for number, line in enumerate(preprocess(lines)):
-            is_kept = number < self.layout.lines or is_quoted
-            if is_kept or line.strip(b" \r\n") or not line.startswith(b" "):
-                yield null.sub(b"", line) if self.layout.escaped else line
+        for line_number, line in enumerate(preprocess(lines)):
+            must_keep = line_number < self.layout.lines or is_quoted
+            if must_keep or line.strip(b" \r\n") or not line.startswith(b" "):
+                yield null_pattern.sub(b"", line) if self.layout.escaped else line
             is_quoted ^= self._toggles_quotes(line)
 
     def _read_with_python(
-        self, names: Sequence[str], clean: LineFilter | None
+        self, names: Sequence[str], line_filter: LineFilter | None
     ) -> Iterator[list[pa.Array]]:
         """Reads the file row by row with Python's csv module.
 
         This is needed when separators are followed by spaces, which Arrow does not skip.
         """
         indices = range(len(self.names))
-        open_stream = partial(plain_text, clean=clean) if clean else open_text
+        open_stream = partial(plain_text, clean=line_filter) if line_filter else open_text
         with open_stream(self.file, self.encoding) as text:
             lines = io.TextIOWrapper(io.BufferedReader(text), "utf-8", newline="")
             for _ in range(self.layout.lines):
                 lines.readline()
             table = python_csv.reader(lines, delimiter=self.layout.separator, skipinitialspace=True)
             valid_rows = (
-                self._checked(number, cells) for number, cells in enumerate(table, 1) if cells
+                self._checked(row_number, cells)
+                for row_number, cells in enumerate(table, 1)
+                if cells
             )
             try:
                 while rows := list(itertools.islice(valid_rows, _PYTHON_BATCH_SIZE)):
@@ -203,9 +215,9 @@ class DelimitedRows(TextTableReader):
             except UnicodeDecodeError as error:
                 raise self._translate_error(error) from None
 
-    def _checked(self, number: int, cells: list[str]) -> list[str]:
+    def _checked(self, row_number: int, cells: list[str]) -> list[str]:
         if len(cells) != len(self.names):
-            raise _field_count_error(self, number, len(cells))
+            raise _field_count_error(self, row_number, len(cells))
         return cells
 
     def _translate_error(self, error: Exception) -> Exception:
@@ -218,9 +230,9 @@ class DelimitedRows(TextTableReader):
         return error
 
 
-def _field_count_error(file: DelimitedRows, row: int, fields: int) -> BadInput:
-    width = "1 field" if fields == 1 else f"{fields} fields"
+def _field_count_error(reader: DelimitedRows, row: int, field_count: int) -> BadInput:
+    count_label = "1 field" if field_count == 1 else f"{field_count} fields"
     return _FieldCountError(
-        f"{file.file.name}, row {row}: found {width}, expected {len(file.names)}",
+        f"{reader.file.name}, row {row}: found {count_label}, expected {len(reader.names)}",
         "Quote values that contain the separator, and remove any lines that are not data.",
     )

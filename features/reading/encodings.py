@@ -24,18 +24,18 @@ _BYTE_ORDER_MARKS = (
 _CONTEXT_BYTES = 16
 
 
-def detect_encoding(file: DataFile, declared: str | None) -> str:
-    """Detects the encoding from a byte-order mark, falling back to ``declared``, then UTF-8.
+def detect_encoding(file: DataFile, user_encoding: str | None) -> str:
+    """Detects the encoding from a byte-order mark, falling back to ``user_encoding``, then UTF-8.
 
     UTF-16 without a mark is recognized by its zero bytes.
     """
     with open_bytes(file) as stream:
         start = stream.read(256)
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if start.startswith(mark):
+    for bom, encoding in _BYTE_ORDER_MARKS:
+        if start.startswith(bom):
             return encoding
-    if declared is not None:
-        return declared
+    if user_encoding is not None:
+        return user_encoding
     if len(start) >= 4 and start[1::2].count(0) > len(start) // 4:
         return "utf-16-le"
     return "utf-16-be" if len(start) >= 4 and start[::2].count(0) > len(start) // 4 else "utf-8"
@@ -65,12 +65,12 @@ def plain_text(
         with open_bytes(file) as stream:
             yield stream
         return
-    with tempfile.TemporaryFile() as copy:  # without a name, so that nothing is left behind
+    with tempfile.TemporaryFile() as temp_file:  # without a name, so that nothing is left behind
         with open_text(file, encoding) as text:
             lines = io.BufferedReader(text)
-            copy.writelines(clean(lines) if clean else lines)
-        copy.seek(0)
-        with pa.OSFile(f"/dev/fd/{copy.fileno()}") as stream:
+            temp_file.writelines(clean(lines) if clean else lines)
+        temp_file.seek(0)
+        with pa.OSFile(f"/dev/fd/{temp_file.fileno()}") as stream:
             yield stream
 
 
@@ -87,21 +87,23 @@ def read_sample(file: DataFile, encoding: str) -> str:
 
 def encoding_error(file: DataFile, encoding: str) -> BadInput:
     """Builds an error for the first undecodable bytes, showing the line as Windows-1252."""
-    decoder, line = codecs.getincrementaldecoder(encoding)(), 1
+    decoder, line_number = codecs.getincrementaldecoder(encoding)(), 1
     with open_bytes(file) as stream:
         while chunk := stream.read(SAMPLE_BYTES):
             try:
                 decoder.decode(chunk)
             except UnicodeDecodeError as error:
-                before, after = error.object[: error.start], error.object[error.start :]
-                location = f"{file.name}, line {line + before.count(10)}"
-                rest = error.object.decode(encoding, "replace").replace("\ufffd", "")
-                if not rest.isascii():  # other non-ASCII text decodes, so the encoding is right
-                    what = f"{location}: invalid byte sequence"
-                    return BadInput(what, "Correct that line and save the file again.")
+                bytes_before, bytes_after = error.object[: error.start], error.object[error.start :]
+                location = f"{file.name}, line {line_number + bytes_before.count(10)}"
+                decodable_text = error.object.decode(encoding, "replace").replace("\ufffd", "")
+                if (
+                    not decodable_text.isascii()
+                ):  # other non-ASCII text decodes, so the encoding is right
+                    message = f"{location}: invalid byte sequence"
+                    return BadInput(message, "Correct that line and save the file again.")
                 excerpt = (
-                    before.rpartition(b"\n")[2][-_CONTEXT_BYTES:]
-                    + after.partition(b"\n")[0][:_CONTEXT_BYTES]
+                    bytes_before.rpartition(b"\n")[2][-_CONTEXT_BYTES:]
+                    + bytes_after.partition(b"\n")[0][:_CONTEXT_BYTES]
                 )
                 return BadInput(
                     f"{location}: not valid {encoding.upper()}",
@@ -109,5 +111,5 @@ def encoding_error(file: DataFile, encoding: str) -> BadInput:
                     "add --encoding cp1252. Otherwise, specify the file's encoding or save it "
                     "as UTF-8.",
                 )
-            line += chunk.count(10)
+            line_number += chunk.count(10)
     return BadInput(f"{file.name} is not valid {encoding}", "Specify its encoding with --encoding.")

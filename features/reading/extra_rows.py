@@ -84,27 +84,27 @@ class ExtraRow:
 def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
     """Yields one message per kind of skipped or suspicious row."""
     for (kind, is_kept), count in Counter((row.kind, row.is_kept) for row in rows).items():
-        first = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
-        more = f", and {count - 1:,} more like it" if count > 1 else ""
+        first_row = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
+        suffix = f", and {count - 1:,} more like it" if count > 1 else ""
         if is_kept:
-            label = f" ({first.text[:60]!r})" if first.text else ""
+            label = f" ({first_row.text[:60]!r})" if first_row.text else ""
             yield (
-                f"{file}: kept {first.place}, which looks like "
-                f"{_KIND_DESCRIPTIONS[kind]}{label}{more}; "
+                f"{file}: kept {first_row.place}, which looks like "
+                f"{_KIND_DESCRIPTIONS[kind]}{label}{suffix}; "
                 "remove it from the file if it is not data"
             )
         else:
-            yield f"{file}: skipped {first.place} with {kind} ({first.text[:60]!r}){more}"
+            yield f"{file}: skipped {first_row.place} with {kind} ({first_row.text[:60]!r}){suffix}"
 
 
 def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
     """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
-    first, *others = [cell.strip() for cell in cells if cell.strip()]
-    if _LONG_LABEL.fullmatch(first) and all(map(_NUMBER.fullmatch, others)):
-        is_plain = _LABEL.fullmatch(first) or _UNAMBIGUOUS_LABEL.search(first)
-        return TOTALS if is_plain or is_at_end else None
-    is_sentence = len(cells) == 1 and len(first.split()) > 2 and first[0].isupper()
-    return NOTE if _NOTE.match(first) or (is_at_end and is_sentence) else None
+    first_cell, *other_cells = [cell.strip() for cell in cells if cell.strip()]
+    if _LONG_LABEL.fullmatch(first_cell) and all(map(_NUMBER.fullmatch, other_cells)):
+        is_clear_label = _LABEL.fullmatch(first_cell) or _UNAMBIGUOUS_LABEL.search(first_cell)
+        return TOTALS if is_clear_label or is_at_end else None
+    is_sentence = len(cells) == 1 and len(first_cell.split()) > 2 and first_cell[0].isupper()
+    return NOTE if _NOTE.match(first_cell) or (is_at_end and is_sentence) else None
 
 
 def extra_rows(
@@ -119,7 +119,7 @@ def extra_rows(
     classifier = _RowClassifier(
         names, [column.cast(pa.binary()) for column in columns], decimal, first_row
     )
-    extra: dict[int, ExtraRow] = {}
+    rows_by_index: dict[int, ExtraRow] = {}
     for row in classifier.candidates():
         cells = classifier.cells(row)
         if classifier.is_reordered_header(cells):
@@ -131,13 +131,17 @@ def extra_rows(
         if any(cells) and (verdict := classifier.judge(row, cells)):
             kind, is_certain = verdict
             text = next(filter(None, cells))
-            extra[row] = ExtraRow(f"row {first_row + row}", kind, text, is_kept=not is_certain)
+            rows_by_index[row] = ExtraRow(
+                f"row {first_row + row}", kind, text, is_kept=not is_certain
+            )
             if is_certain:
                 classifier.leave_out(row, kind)
-    skipped_rows = [index for index, row in extra.items() if not row.is_kept]
+    skipped_rows = [index for index, row in rows_by_index.items() if not row.is_kept]
     for row, label in classifier.subtotals(skipped_rows).items():
-        extra.setdefault(row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True))
-    return dict(sorted(extra.items()))
+        rows_by_index.setdefault(
+            row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True)
+        )
+    return dict(sorted(rows_by_index.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,8 +197,8 @@ class _RowClassifier:
 
     def candidates(self) -> list[int]:
         """Returns the sorted indices of rows that might not be data."""
-        ends = [0, *range(max(0, self._last + 1 - _TRAILING_ROWS), self._last + 1)]
-        return sorted({*ends, *np.flatnonzero(self._suspects).tolist()})
+        edge_rows = [0, *range(max(0, self._last + 1 - _TRAILING_ROWS), self._last + 1)]
+        return sorted({*edge_rows, *np.flatnonzero(self._suspects).tolist()})
 
     def cells(self, row: int) -> list[str]:
         """Returns a row's cells as strings, with "" for null."""
@@ -246,8 +250,8 @@ class _RowClassifier:
         for column in self._texts:
             # One search through all of a column's bytes is much faster than one for each cell.
             data = column.buffers()[2]
-            ends = pa.py_buffer(np.array([0, data.size], np.int64))
-            all_bytes = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])
+            offsets = pa.py_buffer(np.array([0, data.size], np.int64))
+            all_bytes = pa.Array.from_buffers(pa.large_binary(), 1, [None, offsets, data])
             if pc.match_substring_regex(all_bytes, _MAY_BE_LABEL)[0].as_py():
                 has_label |= _to_mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
         return has_label
@@ -255,9 +259,11 @@ class _RowClassifier:
     def _find_sparse_rows(self) -> Mask:
         """Flags rows with at most half the median cell count, unless such rows are common."""
         median_cells = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
-        sparse: Mask = (self._filled > 0) & (self._filled <= median_cells / 2)
+        is_sparse: Mask = (self._filled > 0) & (self._filled <= median_cells / 2)
         return (
-            sparse if sparse.sum() <= max(_TRAILING_ROWS, self._rows / 4) else np.zeros_like(sparse)
+            is_sparse
+            if is_sparse.sum() <= max(_TRAILING_ROWS, self._rows / 4)
+            else np.zeros_like(is_sparse)
         )
 
     def _find_header_rows(self) -> Mask:
@@ -285,17 +291,17 @@ class _RowClassifier:
         return [self._profile_column(column.take(sample).to_pylist()) for column in self._columns]
 
     def _profile_column(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
-        texts = [text for text in map(_decode_cell, cells) if not _is_blank(text)]
+        strings = [text for text in map(_decode_cell, cells) if not _is_blank(text)]
         numbers = [
-            abs(number) for number in map(self._parse_number, texts) if not math.isnan(number)
+            abs(number) for number in map(self._parse_number, strings) if not math.isnan(number)
         ]
-        threshold = max(1.0, _MIN_MATCH_FRACTION * len(texts))
+        threshold = max(1.0, _MIN_MATCH_FRACTION * len(strings))
         return _ColumnProfile(
-            is_filled=len(texts) >= _MIN_MATCH_FRACTION * len(cells),
+            is_filled=len(strings) >= _MIN_MATCH_FRACTION * len(cells),
             is_number=len(numbers) >= threshold,
-            is_date=sum(_DATE.fullmatch(text) is not None for text in texts) >= threshold,
-            has_digits=sum(map(_has_digits, texts)) >= threshold,
-            is_one_word=sum(" " not in text for text in texts) >= threshold,
+            is_date=sum(_DATE.fullmatch(text) is not None for text in strings) >= threshold,
+            has_digits=sum(map(_has_digits, strings)) >= threshold,
+            is_one_word=sum(" " not in text for text in strings) >= threshold,
             largest=max(numbers, default=0.0),
         )
 
@@ -322,11 +328,15 @@ class _RowClassifier:
         return has_known_unit or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
     def _classify_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
-        texts = [i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))]
-        for index in texts:
+        text_indexes = [
+            i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))
+        ]
+        for index in text_indexes:
             if _LABEL.fullmatch(cells[index]) or _LONG_LABEL.fullmatch(cells[index]):
-                return self._classify_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
-        if texts or row - self._group_start < 3 or not self._has_large_number(cells):
+                return self._classify_labeled_totals(
+                    row, cells, index, is_alone=len(text_indexes) == 1
+                )
+        if text_indexes or row - self._group_start < 3 or not self._has_large_number(cells):
             return None
         min_matches = 1 if self._blank_columns(cells) else 2
         return (
@@ -340,48 +350,54 @@ class _RowClassifier:
 
         ``is_alone`` means that no other column has text.
         """
-        label, profile, blanks = (
+        label, profile, blank_columns = (
             cells[index],
             self._column_profiles[index],
             self._blank_columns(cells),
         )
-        is_plain = bool(_LABEL.fullmatch(label) or _UNAMBIGUOUS_LABEL.search(label))
-        is_closing = row >= self._closing
+        is_clear_label = bool(_LABEL.fullmatch(label) or _UNAMBIGUOUS_LABEL.search(label))
+        is_in_footer = row >= self._closing
         if profile.is_typed and not _looks_like_code(label):
-            if is_alone and (blanks or (is_plain and row > self._last - _TRAILING_ROWS)):
+            if is_alone and (
+                blank_columns or (is_clear_label and row > self._last - _TRAILING_ROWS)
+            ):
                 return TOTALS, True
-        elif is_plain and is_alone and self._lacks_id_and_time(cells, index):
+        elif is_clear_label and is_alone and self._lacks_id_and_time(cells, index):
             return TOTALS, True
-        elif blanks:
-            if label in self._ordinary_labels and not (is_plain and profile.has_ids):
+        elif blank_columns:
+            if label in self._ordinary_labels and not (is_clear_label and profile.has_ids):
                 return None
         elif not (profile.has_ids or (is_alone and _UNAMBIGUOUS_LABEL.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
             column = self._columns[index]
-            if not (is_alone and is_closing and row >= _MIN_ROWS):
+            if not (is_alone and is_in_footer and row >= _MIN_ROWS):
                 return None
             if pc.equal(column, column[row]).true_count > 1:
                 return None
         if self._is_sum_row(row, cells, label):
             return TOTALS, True
-        if is_alone and is_closing and self._has_means(row, cells, label):
+        if is_alone and is_in_footer and self._has_means(row, cells, label):
             return TOTALS, True
-        return (TOTALS, False) if is_alone and (blanks or is_plain) else None
+        return (TOTALS, False) if is_alone and (blank_columns or is_clear_label) else None
 
     def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
         """Checks whether a row has a label as its id, no timestamp, and another blank cell."""
-        blanks = self._blank_columns(cells)
+        blank_columns = self._blank_columns(cells)
         has_no_id = self._column_profiles[index].has_ids and not _looks_like_code(cells[index])
-        return has_no_id and len(blanks) > 1 and any(profile.is_date for profile in blanks)
+        return (
+            has_no_id
+            and len(blank_columns) > 1
+            and any(profile.is_date for profile in blank_columns)
+        )
 
     def _is_sum_row(self, row: int, cells: Sequence[str], label: str) -> bool:
         """Checks whether a row is the sum of other rows, ignoring likely coincidences."""
         numbers = {i: n for i, n in self._numbers(cells).items() if n}
         if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
             return True
-        sums = self._matching_sum_columns(row, cells)
-        if all(numbers[column] == 1 and self._is_binary(column) for column in sums):
+        sum_columns = self._matching_sum_columns(row, cells)
+        if all(numbers[column] == 1 and self._is_binary(column) for column in sum_columns):
             return False  # a flag often equals the sum of the flags above it
         previous_row = self.cells(row - 1) if row else []
         mentions_group = any(
@@ -389,21 +405,25 @@ class _RowClassifier:
         )
         if mentions_group or _UNAMBIGUOUS_LABEL.search(label):
             return True
-        all_match = len(sums) == len(numbers)
+        all_match = len(sum_columns) == len(numbers)
         if all_match and self._has_subtotals:
             return True
         if row == 1:  # it only repeats the first row
             return False
-        for index in sums:
+        for index in sum_columns:
             if np.count_nonzero(np.diff(self._running_sums(index))) < 3:
                 continue  # it equals the only other number that is not 0, as a rare flag does
-            size, largest = abs(numbers[index]), self._column_profiles[index].largest
+            magnitude, column_max = abs(numbers[index]), self._column_profiles[index].largest
             if (
-                size > 2 * largest
+                magnitude > 2 * column_max
                 or len(re.sub(r"\D", "", cells[index]).strip("0")) >= _MIN_SIGNIFICANT_DIGITS
             ):
                 return True
-            if all_match and size > largest and (len(sums) > 1 or row >= self._closing):
+            if (
+                all_match
+                and magnitude > column_max
+                and (len(sum_columns) > 1 or row >= self._closing)
+            ):
                 return True
         return False
 
@@ -414,9 +434,12 @@ class _RowClassifier:
     def _exceeds_sums(self, row: int, numbers: Mapping[int, float]) -> bool:
         """Checks whether a row could be a total that includes earlier batches of the file."""
         return any(
-            number >= self._running_sums(index)[row] - self._skipped_sums[index] > 20 * largest > 0
+            number
+            >= self._running_sums(index)[row] - self._skipped_sums[index]
+            > 20 * column_max
+            > 0
             for index, number in numbers.items()
-            for largest in [self._column_profiles[index].largest]
+            for column_max in [self._column_profiles[index].largest]
         )
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
@@ -434,13 +457,17 @@ class _RowClassifier:
     @cached_property
     def _ordinary_labels(self) -> frozenset[str]:
         """Strings that resemble total labels but appear in complete rows, so count as data."""
-        complete = self._has_label.copy()
+        is_complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
         for column, profile in zip(self._columns, self._column_profiles, strict=True):
             if profile.is_filled:
-                complete &= _to_mask(column.is_valid()) & ~_to_mask(pc.is_in(column, placeholders))
-        texts = (column.filter(pa.array(complete)).unique() for column in self._columns)
-        return frozenset(_decode_cell(cell) for column in texts for cell in column.to_pylist())
+                is_complete &= _to_mask(column.is_valid()) & ~_to_mask(
+                    pc.is_in(column, placeholders)
+                )
+        unique_values = (column.filter(pa.array(is_complete)).unique() for column in self._columns)
+        return frozenset(
+            _decode_cell(cell) for column in unique_values for cell in column.to_pylist()
+        )
 
     def _classify_note(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         if not self._looks_like_note(row, cells):
@@ -452,14 +479,14 @@ class _RowClassifier:
         return (NOTE, False) if is_marked or self._column_profiles[index].is_one_word else None
 
     def _looks_like_note(self, row: int, cells: Sequence[str]) -> bool:
-        filled = [index for index, cell in enumerate(cells) if cell]
-        text, profile = cells[filled[0]], self._column_profiles[filled[0]]
-        if len(self._blank_columns(cells)) < len(filled):
+        filled_indexes = [index for index, cell in enumerate(cells) if cell]
+        text, profile = cells[filled_indexes[0]], self._column_profiles[filled_indexes[0]]
+        if len(self._blank_columns(cells)) < len(filled_indexes):
             return False
         is_at_end = row > self._last - _TRAILING_ROWS
         if _NOTE.match(text) or (text.endswith(":") and is_at_end):
             return is_at_end or profile.has_digits or profile.is_one_word
-        if len(filled) > 1 or self._last < _MIN_ROWS or _is_blank(text):
+        if len(filled_indexes) > 1 or self._last < _MIN_ROWS or _is_blank(text):
             return False
         has_words = re.search(r"[^\W\d]{3}", text) is not None
         if profile.has_digits and has_words and not _has_digits(text):
@@ -474,7 +501,10 @@ class _RowClassifier:
     def _has_large_number(self, cells: Sequence[str]) -> bool:
         """Checks whether a row has a number large enough to be a total."""
         pairs = zip(cells, self._column_profiles, strict=True)
-        return any(s.is_number and abs(self._parse_number(c)) > 2 * s.largest for c, s in pairs)
+        return any(
+            profile.is_number and abs(self._parse_number(cell)) > 2 * profile.largest
+            for cell, profile in pairs
+        )
 
     def _numbers(self, cells: Sequence[str]) -> dict[int, float]:
         """Returns a row's values in the numeric columns, keyed by column index."""
@@ -491,9 +521,9 @@ class _RowClassifier:
         indices = []
         for index, number in self._numbers(cells).items():
             prefix_sums = self._running_sums(index)
-            starts = (self._skipped_sums[index], prefix_sums[self._group_start])
+            baselines = (self._skipped_sums[index], prefix_sums[self._group_start])
             sums = (
-                [prefix_sums[row] - start for start in starts]
+                [prefix_sums[row] - start for start in baselines]
                 if row
                 else [prefix_sums[-1] - number]
             )
@@ -515,9 +545,9 @@ class _RowClassifier:
     def _parse_number(self, text: str) -> float:
         """Parses a cell as a number. Returns NaN if it is not numeric."""
         if _NUMBER.fullmatch(text):
-            point = "," if self._decimal == "," else "."
+            decimal_mark = "," if self._decimal == "," else "."
             with suppress(ValueError):
-                number = float(re.sub(rf"[^\d{point}]", "", text).replace(",", "."))
+                number = float(re.sub(rf"[^\d{decimal_mark}]", "", text).replace(",", "."))
                 return -number if re.search("[-(\u2212]", text) else number
         return math.nan
 

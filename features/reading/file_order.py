@@ -23,11 +23,11 @@ def file_order(paths: Iterable[Path]) -> Callable[[Path], list[_NameKey]]:
     """
     names = {_with_separators(name) for path in paths for name in path.parts}
     is_day_first = any(int(date[0]) > 12 for name in names for date in _YEAR_LAST.findall(name))
-    numbered = {_name_pattern(name) for name in names if not _extract_year(name)}
+    yearless_patterns = {_name_pattern(name) for name in names if not _extract_year(name)}
 
     def name_key(name: str) -> _NameKey:
         text = _with_separators(name)
-        year = 0 if _name_pattern(text) in numbered else _extract_year(text)
+        year = 0 if _name_pattern(text) in yearless_patterns else _extract_year(text)
         words = _tokenize(_YEAR_LAST.sub(r"\2-\1-\3", text) if is_day_first else text)
         month = next(filter(None, map(month_number, words)), 0)
         return year, month, [(int(w), "") if w.isdecimal() else (-1, w) for w in words], name

@@ -32,53 +32,59 @@ def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
 
 
 def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
-    kind = next(iter(columns.values())).type
-    is_time = pa.types.is_timestamp(kind)
-    is_number = pa.types.is_integer(kind) or pa.types.is_floating(kind)
+    arrow_type = next(iter(columns.values())).type
+    is_time = pa.types.is_timestamp(arrow_type)
+    is_number = pa.types.is_integer(arrow_type) or pa.types.is_floating(arrow_type)
     if not (is_time or (is_number and not is_named_like_an_id(name))):
         return
     values = {}
     for path, column in columns.items():
-        non_null = column.drop_null()
-        floats = np.asarray(non_null.cast(pa.int64()) if is_time else non_null, np.float64)
+        non_null_values = column.drop_null()
+        floats = np.asarray(
+            non_null_values.cast(pa.int64()) if is_time else non_null_values, np.float64
+        )
         values[path] = floats[np.isfinite(floats)]
     yield from (_time_zone_warnings if is_time else _scale_warnings)(name, values)
 
 
 def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
-    for old, new in pairwise(columns):
-        if change := abrupt_change(columns[old], columns[new], is_id=is_named_like_an_id(name)):
+    for previous_path, path in pairwise(columns):
+        if change := abrupt_change(
+            columns[previous_path], columns[path], is_id=is_named_like_an_id(name)
+        ):
             yield (
-                f"between {old.name} and {new.name}, {name} {change.text}. Check that both files "
-                "use the same units and codes"
+                f"between {previous_path.name} and {path.name}, {name} {change.text}. "
+                "Check that both files use the same units and codes"
             )
             return
 
 
-def differ_in_scale(small: Floats, large: Floats) -> bool:
+def differ_in_scale(low_values: Floats, high_values: Floats) -> bool:
     """Checks whether two positive samples differ enough to suggest different units."""
-    is_separated = np.quantile(small, 0.75) < np.quantile(large, 0.25)
-    is_counter = np.ptp(small) == len(small) - 1
+    is_separated = np.quantile(low_values, 0.75) < np.quantile(high_values, 0.25)
+    is_counter = np.ptp(low_values) == len(low_values) - 1
     return bool(
-        np.median(large) >= _MIN_SCALE_RATIO * np.median(small) and is_separated and not is_counter
+        np.median(high_values) >= _MIN_SCALE_RATIO * np.median(low_values)
+        and is_separated
+        and not is_counter
     )
 
 
 def _scale_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
-    sizes = {path: np.abs(numbers[numbers != 0]) for path, numbers in values.items()}
+    magnitudes = {path: np.abs(numbers[numbers != 0]) for path, numbers in values.items()}
     medians = {
         path: float(np.median(numbers))
-        for path, numbers in sizes.items()
+        for path, numbers in magnitudes.items()
         if len(np.unique(numbers)) >= _MIN_NUMBERS
     }
-    ranked = sorted(medians, key=lambda path: medians[path])
+    sorted_paths = sorted(medians, key=lambda path: medians[path])
     # Growth fills the range between the smallest and the largest; a change of unit leaves a gap.
-    for low, high in pairwise(ranked):
-        if differ_in_scale(sizes[low], sizes[high]):
+    for low_path, high_path in pairwise(sorted_paths):
+        if differ_in_scale(magnitudes[low_path], magnitudes[high_path]):
             yield (
-                f"{name} is typically {medians[low]:,.6g} in {low.name}, but "
-                f"{medians[high]:,.6g} in {high.name}. If their units or decimal separators "
-                "differ, correct the files"
+                f"{name} is typically {medians[low_path]:,.6g} in {low_path.name}, but "
+                f"{medians[high_path]:,.6g} in {high_path.name}. If their units or decimal "
+                "separators differ, correct the files"
             )
             return
 
@@ -91,14 +97,14 @@ def _time_zone_warnings(name: str, values: Mapping[Path, Floats]) -> Iterator[st
         if len(times) >= _MIN_TIMES and np.ptp(times) > 2 * DAY and np.ptp(times % DAY)
     }
     paths = [path for path, mean in means.items() if abs(mean) > _MIN_CONCENTRATION]
-    for before, after in pairwise(paths):
-        hours = np.angle(means[after] / means[before]) * 12 / np.pi
-        noise = 12 / np.sqrt(min(len(values[before]), len(values[after])))
+    for old_path, new_path in pairwise(paths):
+        hours = np.angle(means[new_path] / means[old_path]) * 12 / np.pi
+        noise = 12 / np.sqrt(min(len(values[old_path]), len(values[new_path])))
         if abs(hours) > _SHIFT_HOURS + noise:
             direction = "later" if hours > 0 else "earlier"
             yield (
                 f"the time of day in column {name} is about {abs(hours):.0f} hours {direction} "
-                f"in {after.name} than in {before.name}. If the files use different time zones, "
-                "include a UTC offset, as in 2025-01-31T10:00:00+01:00"
+                f"in {new_path.name} than in {old_path.name}. If the files use different time "
+                "zones, include a UTC offset, as in 2025-01-31T10:00:00+01:00"
             )
             return

@@ -72,10 +72,10 @@ def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     files = [file for path in paths for file in _list_files(Path(path))]
     if not files:
         raise BadInput("no files specified", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
-    parquet = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
-    absolute = [PurePosixPath(file.resolve()) for file in parquet]
-    folders = (folder for file in absolute for folder in file.parents)
-    check_files_are_current(LocalFileSystem(), absolute, folders)
+    parquet_files = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
+    absolute_paths = [PurePosixPath(file.resolve()) for file in parquet_files]
+    folders = (folder for file in absolute_paths for folder in file.parents)
+    check_files_are_current(LocalFileSystem(), absolute_paths, folders)
     return [data_file(file) for file in files]
 
 
@@ -109,8 +109,8 @@ def _list_files(path: Path) -> Iterator[Path]:
         return
     files = [entry for entry, reason in _walk_folder(path) if reason is None]
     if not files:
-        what = "; ".join([f"no files found in {path}", *omission_remarks([path])])
-        raise BadInput(what, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
+        message = "; ".join([f"no files found in {path}", *omission_remarks([path])])
+        raise BadInput(message, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
     yield from files
 
 
@@ -137,17 +137,19 @@ def _walk_folder(folder: Path) -> Iterator[tuple[Path, str | None]]:
 def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
     """Yields warnings that list the files and subfolders skipped by ``data_files``."""
     for folder in filter(Path.is_dir, map(Path, paths)):
-        omitted: dict[str, list[str]] = {}
-        checksums = 0
+        names_by_reason: dict[str, list[str]] = {}
+        checksum_count = 0
         for entry, reason in _walk_folder(folder):
             if reason is not None and entry.suffix == ".crc":  # Spark writes one for every file
-                checksums += 1
+                checksum_count += 1
             elif reason is not None:
                 name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
-                omitted.setdefault(reason, []).append(name)
-        yield from (f"skipped {', '.join(names)}: {reason}" for reason, names in omitted.items())
-        if checksums:
-            yield f"skipped {checksums:,} checksum file{'s' * (checksums > 1)} (.crc)"
+                names_by_reason.setdefault(reason, []).append(name)
+        yield from (
+            f"skipped {', '.join(names)}: {reason}" for reason, names in names_by_reason.items()
+        )
+        if checksum_count:
+            yield f"skipped {checksum_count:,} checksum file{'s' * (checksum_count > 1)} (.crc)"
 
 
 def is_partition(folder: Path) -> bool:

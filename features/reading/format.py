@@ -65,8 +65,8 @@ class Format:
         _check_choice("dates", self.dates, DATES)
         _check_choice("decimal", self.decimal, DECIMALS)
         if self.encoding is not None and not _is_encoding(self.encoding):
-            what = f"unknown encoding {self.encoding!r}"
-            raise BadInput(what, "Use an encoding such as cp1252 or utf-16.")
+            message = f"unknown encoding {self.encoding!r}"
+            raise BadInput(message, "Use an encoding such as cp1252 or utf-16.")
 
     @property
     def zone(self) -> str | None:
@@ -84,29 +84,32 @@ class Format:
 
     def given(self) -> Mapping[str, Any]:
         """Returns the options that are not None, keyed by name."""
-        parts = ((part.name, getattr(self, part.name)) for part in fields(self))
-        return {name: value for name, value in parts if value is not None}
+        options = ((option.name, getattr(self, option.name)) for option in fields(self))
+        return {name: value for name, value in options if value is not None}
 
 
 def _freeze_option(name: str, value: Any) -> Any:
     """Validates a per-column option and returns an immutable copy, or None if it is empty."""
     if name == "optional":
-        if isinstance(value, (list, tuple)) and all(isinstance(each, str) for each in value):
+        if isinstance(value, (list, tuple)) and all(isinstance(item, str) for item in value):
             return tuple(value) or None
     elif name == "units":
         if _is_mapping(value, str) and all(value.values()):
             return FrozenMap(value) or None
     elif _is_mapping(value, Mapping) and all(_is_mapping(v, str | None) for v in value.values()):
-        return FrozenMap({column: FrozenMap(texts) for column, texts in value.items()}) or None
+        return (
+            FrozenMap({column: FrozenMap(replacements) for column, replacements in value.items()})
+            or None
+        )
     raise BadInput(
         f"{name}={value!r} is not valid", f"For example: {name}={PER_COLUMN_OPTIONS[name]}."
     )
 
 
-def _is_mapping(value: Any, kind: Any) -> bool:
-    """Checks whether the value is a mapping from strings to instances of ``kind``."""
+def _is_mapping(value: Any, value_type: Any) -> bool:
+    """Checks whether the value is a mapping from strings to instances of ``value_type``."""
     return isinstance(value, Mapping) and all(
-        isinstance(key, str) and isinstance(each, kind) for key, each in value.items()
+        isinstance(key, str) and isinstance(item, value_type) for key, item in value.items()
     )
 
 

@@ -57,23 +57,25 @@ class JsonRows(FileReader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Infers column names from the first rows. Raises BadInput if a row is not an object."""
         encoding = detect_encoding(file, format.encoding)
-        single, duplicate_keys = _single_object(file, encoding)
-        document = None if single is None else rows_of(single, columns)
-        rows = _iter_objects(file, encoding, document, lambda position, keys: None)
+        single_object, duplicate_keys = _single_object(file, encoding)
+        document_rows = None if single_object is None else rows_of(single_object, columns)
+        rows = _iter_objects(file, encoding, document_rows, lambda position, keys: None)
         sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
-        top = dict.fromkeys(name for row in sample for name in row)
+        top_level_names = dict.fromkeys(name for row in sample for name in row)
         names = dict.fromkeys(name for row in sample for name in names_of(row, columns))
         has_objects = any(
             isinstance(value_of(r, n), dict) for r in sample[:_BATCH_LINES] for n in columns
         )
         # In a document of rows, keys such as "data" are not columns but still hold values.
-        reads_every_key = has_objects or (document is not None and document != [single])
+        reads_every_key = has_objects or (
+            document_rows is not None and document_rows != [single_object]
+        )
         return cls(
             file,
-            list(top),
+            list(top_level_names),
             list(names),
             encoding=encoding,
-            document=document,
+            document=document_rows,
             repeated=duplicate_keys,
             reads_every_key=reads_every_key,
         )
@@ -130,13 +132,13 @@ def value_of(row: Mapping[str, Any], name: str) -> Any:
     """Returns a row's value for ``name``, which may be a nested path such as address.city."""
     if name in row or "." not in name:
         return row.get(name)
-    top, _, rest = name.partition(".")
-    nested_value = row.get(top)
-    return value_of(nested_value, rest) if isinstance(nested_value, Mapping) else None
+    top_level_key, _, nested_path = name.partition(".")
+    nested_value = row.get(top_level_key)
+    return value_of(nested_value, nested_path) if isinstance(nested_value, Mapping) else None
 
 
 def _iter_objects(
-    file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check: KeyCheck
+    file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check_keys: KeyCheck
 ) -> Rows:
     """Yields each JSON object with its line number or array position."""
     if document is not None:
@@ -148,7 +150,9 @@ def _iter_objects(
         with open_text(file, encoding) as stream:
             text = io.BufferedReader(stream, _CHARACTERS)
             start = text.peek(64)[:64].removeprefix(b"\xef\xbb\xbf").lstrip()
-            yield from (_read_array if start.startswith(b"[") else _read_lines)(file, text, check)
+            yield from (_read_array if start.startswith(b"[") else _read_lines)(
+                file, text, check_keys
+            )
     except UnicodeDecodeError:
         raise encoding_error(file, encoding) from None
 
@@ -172,56 +176,58 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
     return (document, duplicate_keys) if isinstance(document, dict) else (None, [])
 
 
-def _read_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
-    non_blank = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
-    while batch := list(itertools.islice(non_blank, _BATCH_LINES)):
+def _read_lines(file: DataFile, lines: io.BufferedReader, check_keys: KeyCheck) -> Rows:
+    non_blank_lines = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
+    while batch := list(itertools.islice(non_blank_lines, _BATCH_LINES)):
         if batch[0][0] == 1:
             batch[0] = (1, batch[0][1].removeprefix(b"\xef\xbb\xbf"))
-        for (number, _), value in zip(batch, _parse_lines(file, batch, check), strict=True):
-            yield number, _require_object(file, f"line {number}", value)
+        for (line_number, _), value in zip(
+            batch, _parse_lines(file, batch, check_keys), strict=True
+        ):
+            yield line_number, _require_object(file, f"line {line_number}", value)
 
 
 def _parse_lines(
-    file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck
+    file: DataFile, lines: Sequence[tuple[int, bytes]], check_keys: KeyCheck
 ) -> Iterator[Any]:
     """Parses JSON lines, first trying all at once because that is much faster."""
     try:
         text = b"[" + b",".join(line for _, line in lines) + b"]"
         values = orjson.loads(text)
         if len(values) == len(lines):
-            for number, line in lines if may_repeat_keys(text, values) else ():
-                check(f", line {number}", repeated_keys(line))
+            for line_number, line in lines if may_repeat_keys(text, values) else ():
+                check_keys(f", line {line_number}", repeated_keys(line))
             yield from values
             return
     except orjson.JSONDecodeError:
         pass
-    for number, line in lines:
+    for line_number, line in lines:
         try:
             value = json.loads(line)  # takes NaN and Infinity, which Python and others write
         except json.JSONDecodeError as error:
-            what = f"{file.name}, line {number}: invalid JSON ({error.msg})"
-            raise BadInput(what, _HINT) from None
+            message = f"{file.name}, line {line_number}: invalid JSON ({error.msg})"
+            raise BadInput(message, _HINT) from None
         if may_repeat_keys(line, value):
-            check(f", line {number}", repeated_keys(line))
+            check_keys(f", line {line_number}", repeated_keys(line))
         yield value
 
 
-def _read_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Rows:
+def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck) -> Rows:
     """Streams objects from a JSON array one at a time to limit memory use."""
     duplicate_hook = RepeatedKeys()
-    decoder, text = (
+    decoder, text_stream = (
         json.JSONDecoder(object_pairs_hook=duplicate_hook),
         io.TextIOWrapper(stream, "utf-8-sig"),
     )
-    buffer, offset, number = text.read(_CHARACTERS).lstrip()[1:], 0, 1
+    buffer, offset, object_number = text_stream.read(_CHARACTERS).lstrip()[1:], 0, 1
     while True:
-        if spaces := _SPACE.match(buffer, offset):
-            offset = spaces.end()
+        if separator := _SPACE.match(buffer, offset):
+            offset = separator.end()
         if buffer[offset : offset + 1] == "]":
             # Paginated API responses are often saved one after another.
-            rest = buffer[offset + 1 :]
-            rest += text.read(max(0, _CHARACTERS - len(rest)))
-            buffer, offset = rest.lstrip(", \t\r\n"), 1
+            trailing_text = buffer[offset + 1 :]
+            trailing_text += text_stream.read(max(0, _CHARACTERS - len(trailing_text)))
+            buffer, offset = trailing_text.lstrip(", \t\r\n"), 1
             if buffer.startswith("["):
                 continue
             if "{" in buffer:
@@ -230,17 +236,17 @@ def _read_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> R
         try:
             value, offset = decoder.raw_decode(buffer, offset)
         except json.JSONDecodeError as error:
-            chunk = text.read(_CHARACTERS)
+            chunk = text_stream.read(_CHARACTERS)
             if not chunk or len(buffer) - offset > _MAX_OBJECT_CHARS:
-                what = f"{file.name}, object {number}: invalid JSON ({error.msg})"
-                raise BadInput(what, _HINT) from None
+                message = f"{file.name}, object {object_number}: invalid JSON ({error.msg})"
+                raise BadInput(message, _HINT) from None
             buffer, offset = buffer[offset:] + chunk, 0
             continue
         if duplicate_hook.keys:
-            check(f", object {number}", duplicate_hook.keys)
+            check_keys(f", object {object_number}", duplicate_hook.keys)
             duplicate_hook.keys.clear()
-        yield number, _require_object(file, f"object {number}", value)
-        number += 1
+        yield object_number, _require_object(file, f"object {object_number}", value)
+        object_number += 1
 
 
 def _require_object(file: DataFile, location: str, value: Any) -> dict[str, Any]:
@@ -271,9 +277,9 @@ def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
             return cells
     if column_names.isdisjoint(map(normalize_name, document)):
         tables = list(_find_tables(document))
-        filled = [table for table in tables if table]
-        if len(filled) == 1 or (column_names and tables and not filled):
-            return next(iter(filled), [])
+        non_empty_tables = [table for table in tables if table]
+        if len(non_empty_tables) == 1 or (column_names and tables and not non_empty_tables):
+            return next(iter(non_empty_tables), [])
     return [document]
 
 
@@ -297,7 +303,7 @@ def _are_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool
 def _find_tables(value: Any) -> Iterator[Sequence[_Row]]:
     """Yields the lists of objects in a document, without descending into rows."""
     if isinstance(value, dict):
-        for part in value.values():
-            yield from _find_tables(part)
+        for child in value.values():
+            yield from _find_tables(child)
     elif isinstance(value, list) and all(isinstance(row, dict) for row in value):
         yield value

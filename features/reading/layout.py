@@ -63,39 +63,53 @@ class TextTableReader(FileReader):
         names: Sequence[str],
         columns: Sequence[pa.Array],
         first_row: int = 1,
-        lines: Sequence[ExtraRow] = (),
+        skipped_rows: Sequence[ExtraRow] = (),
     ) -> Piece:
         """Builds a batch of the named columns, dropping empty rows and non-data rows.
 
-        ``lines`` lists the lines that the parser already skipped, which are included in the batch's
-        warnings.
+        ``skipped_rows`` lists the lines that the parser already skipped, which are included in the
+        batch's warnings.
         """
         values = {name: columns[self.names.index(name)] for name in names}
-        extra = extra_rows(self.names, columns, first_row, self.layout.decimal)
-        remarks = tuple(describe_extra_rows(self.file.name, [*extra.values(), *lines]))
-        keep = np.zeros(len(columns[0]), np.bool_)
+        non_data_rows = extra_rows(self.names, columns, first_row, self.layout.decimal)
+        remarks = tuple(
+            describe_extra_rows(self.file.name, [*non_data_rows.values(), *skipped_rows])
+        )
+        keep_mask = np.zeros(len(columns[0]), np.bool_)
         for column in values.values():
-            keep |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
-        if names and not keep.all():
-            remarks += self._empty_row_warnings(columns, ~keep, extra, first_row)
-        keep[[index for index, row in extra.items() if not row.is_kept]] = False
-        numbers = None
-        if not keep.all():
-            values = {name: column.filter(pa.array(keep)) for name, column in values.items()}
-            numbers = (np.flatnonzero(keep) + first_row).tolist()
-        return Piece(values, int(keep.sum()), first_row, self.layout.decimal, numbers, remarks)
+            keep_mask |= (
+                column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
+            )
+        if names and not keep_mask.all():
+            remarks += self._empty_row_warnings(columns, ~keep_mask, non_data_rows, first_row)
+        keep_mask[[index for index, row in non_data_rows.items() if not row.is_kept]] = False
+        row_numbers = None
+        if not keep_mask.all():
+            values = {name: column.filter(pa.array(keep_mask)) for name, column in values.items()}
+            row_numbers = (np.flatnonzero(keep_mask) + first_row).tolist()
+        return Piece(
+            values, int(keep_mask.sum()), first_row, self.layout.decimal, row_numbers, remarks
+        )
 
     def _empty_row_warnings(
-        self, columns: Sequence[pa.Array], is_empty: Mask, extra: Iterable[int], first_row: int
+        self,
+        columns: Sequence[pa.Array],
+        is_empty: Mask,
+        non_data_rows: Iterable[int],
+        first_row: int,
     ) -> tuple[str, ...]:
         """Returns a warning about rows that have values only in unread columns."""
-        filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
-        is_lost = is_empty & np.any(filled, axis=0)
-        is_lost[list(extra)] = False  # these have their own remark
+        valid_masks = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
+        has_only_unread_values = is_empty & np.any(valid_masks, axis=0)
+        has_only_unread_values[list(non_data_rows)] = False  # these have their own remark
         kind = "values only in ignored columns"
-        rows = np.flatnonzero(is_lost) + first_row
-        more = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
-        return (f"{self.file.name}: skipped row {rows[0]} with {kind}{more}",) if len(rows) else ()
+        rows = np.flatnonzero(has_only_unread_values) + first_row
+        overflow_note = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
+        return (
+            (f"{self.file.name}: skipped row {rows[0]} with {kind}{overflow_note}",)
+            if len(rows)
+            else ()
+        )
 
 
 def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
@@ -104,22 +118,33 @@ def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None =
     The header is the row that matches the most declared columns, falling back to the first
     full-width row.
     """
-    sep_line, declared = _SEPARATOR_LINE.match(text), {normalize_name(name) for name in columns}
+    sep_line, declared_names = (
+        _SEPARATOR_LINE.match(text),
+        {normalize_name(name) for name in columns},
+    )
     separators = sep_line[1] if sep_line else _SEPARATORS
-    rows = {each: _pad_header([*_parse_rows(text, each, bool(sep_line))]) for each in separators}
+    rows = {
+        delimiter: _pad_header([*_parse_rows(text, delimiter, bool(sep_line))])
+        for delimiter in separators
+    }
     separator, header_index = max(
         ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MAX_HEADER_ROWS))),
-        key=lambda candidate: _score_header(rows[candidate[0]], candidate[1], declared),
+        key=lambda candidate: _score_header(rows[candidate[0]], candidate[1], declared_names),
     )
-    (lines, names), data_rows = rows[separator][header_index], rows[separator][header_index + 1 :]
+    (header_lines, names), data_rows = (
+        rows[separator][header_index],
+        rows[separator][header_index + 1 :],
+    )
     cells = [row for _, row in data_rows]
-    spaced = all(cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell)
+    has_leading_spaces = all(
+        cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell
+    )
     decimal_mark = decimal or detect_decimal(names, cells, columns, separator)
     return Layout(
         separator,
         tuple(name.strip() for name in names),
-        lines,
-        spaced=spaced and len(names) > 1,
+        header_lines,
+        spaced=has_leading_spaces and len(names) > 1,
         has_blank=_BLANK_LINE.search(text) is not None,
         escaped=re.search(rf'\\"(?=[^"{separator}\r\n])', text) is not None,
         decimal=decimal_mark,
@@ -137,10 +162,10 @@ def detect_decimal(
     Untyped columns are only considered if no column is declared as float.
     """
     types = {normalize_name(name): dtype for name, dtype in columns.items()}
-    kinds = [types.get(normalize_name(name)) for name in names]
-    relevant_types = ("float",) if "float" in kinds else (None,)
-    numbers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k in relevant_types]
-    integers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k == "int"]
+    dtypes = [types.get(normalize_name(name)) for name in names]
+    relevant_types = ("float",) if "float" in dtypes else (None,)
+    numbers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k in relevant_types]
+    integers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k == "int"]
     return infer_decimal_separator([*numbers, *integers], integers) or (
         None if separator == "," else UNCLEAR
     )
@@ -165,9 +190,9 @@ def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
 def _score_header(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
     """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
     cells = rows[index][1]
-    matches = len(columns & {normalize_name(cell) for cell in cells})
-    same_width = sum(len(other) == len(cells) for _, other in rows[:_MAX_HEADER_ROWS]) * (
+    match_count = len(columns & {normalize_name(cell) for cell in cells})
+    same_width_count = sum(len(other) == len(cells) for _, other in rows[:_MAX_HEADER_ROWS]) * (
         len(cells) > 1
     )
     names = sum(bool(cell.strip()) for cell in cells[1:])  # pandas and R do not name row numbers
-    return matches, same_width, names, -index
+    return match_count, same_width_count, names, -index

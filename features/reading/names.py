@@ -29,22 +29,25 @@ def match_columns(
     An exact match takes priority. Otherwise, variants such as ``Order ID`` and ``ORDER_ID`` match
     ``order_id``. Raises BadInput if a match is ambiguous.
     """
-    by_spelling: dict[str, list[str]] = {}
+    names_by_spelling: dict[str, list[str]] = {}
     for name in file_columns:
         # macOS stores accents as characters of their own.
         for spelling in {normalize_name(name), normalize_name(unicodedata.normalize("NFC", name))}:
-            by_spelling.setdefault(spelling, []).append(name)
+            names_by_spelling.setdefault(spelling, []).append(name)
     names = {}
     for name in columns:
-        exact, similar = file_columns.count(name), by_spelling.get(normalize_name(name), [])
-        if exact > 1:
+        exact_match_count, similar_names = (
+            file_columns.count(name),
+            names_by_spelling.get(normalize_name(name), []),
+        )
+        if exact_match_count > 1:
             raise BadInput(f"{file_name} has two columns named {name!r}", "Rename one column.")
-        if not exact and len(similar) > 1:
-            candidate_list = " and ".join(map(repr, similar))
-            what = f"{file_name} has ambiguous columns: {candidate_list} each match {name!r}"
-            raise BadInput(what, "Rename one column.")
-        if similar:
-            names[name] = name if exact else similar[0]
+        if not exact_match_count and len(similar_names) > 1:
+            candidate_list = " and ".join(map(repr, similar_names))
+            message = f"{file_name} has ambiguous columns: {candidate_list} each match {name!r}"
+            raise BadInput(message, "Rename one column.")
+        if similar_names:
+            names[name] = name if exact_match_count else similar_names[0]
     return names
 
 
@@ -78,17 +81,17 @@ def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
 
 def flatten_schema(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
     """Returns the top-level names, the flattened names, and a schema that covers both."""
-    flat = [part for field in schema for part in _leaves(field, field.name)]
-    parts = [field for field in flat if field.name not in schema.names]
-    return schema.names, [field.name for field in flat], pa.schema([*schema, *parts])
+    leaf_fields = [leaf for field in schema for leaf in _leaves(field, field.name)]
+    nested_fields = [field for field in leaf_fields if field.name not in schema.names]
+    return schema.names, [field.name for field in leaf_fields], pa.schema([*schema, *nested_fields])
 
 
 def _leaves(field: pa.Field, name: str) -> Iterator[pa.Field]:
     if not pa.types.is_struct(field.type):
         yield pa.field(name, field.type)
         return
-    for part in field.type:
-        yield from _leaves(part, f"{name}.{part.name}")
+    for child in field.type:
+        yield from _leaves(child, f"{name}.{child.name}")
 
 
 def top_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
@@ -100,5 +103,7 @@ def nested_column(batch: pa.RecordBatch | pa.Table, name: str) -> pa.Array:
     """Returns a column or a dotted struct field. Fields of null structs are null."""
     if name in batch.schema.names:
         return batch.column(name)
-    top = next(parent for parent in batch.schema.names if name.startswith(f"{parent}."))
-    return pc.struct_field(batch.column(top), name.removeprefix(f"{top}.").split("."))
+    top_level_name = next(parent for parent in batch.schema.names if name.startswith(f"{parent}."))
+    return pc.struct_field(
+        batch.column(top_level_name), name.removeprefix(f"{top_level_name}.").split(".")
+    )

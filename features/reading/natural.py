@@ -29,28 +29,30 @@ _LOSSY_FLOAT = f"{_CODE}|{_SPACED}|{_LONG_INTEGER}"
 Cast = Callable[[Column, pa.Array], pa.Array | None]
 
 
-def _try_ints(column: Column, texts: pa.Array) -> pa.Array | None:
-    return _keep_if_lossless(strict_cast(texts, pa.int64()), texts, f"{_CODE}|{_SPACED}|^0x")
+def _try_ints(column: Column, strings: pa.Array) -> pa.Array | None:
+    return _keep_if_lossless(strict_cast(strings, pa.int64()), strings, f"{_CODE}|{_SPACED}|^0x")
 
 
-def _try_floats(column: Column, texts: pa.Array) -> pa.Array | None:
+def _try_floats(column: Column, strings: pa.Array) -> pa.Array | None:
     if column.decimal in (None, "."):
-        return _keep_if_lossless(strict_cast(texts, pa.float64()), texts, _LOSSY_FLOAT)
+        return _keep_if_lossless(strict_cast(strings, pa.float64()), strings, _LOSSY_FLOAT)
     try:
-        return _keep_if_lossless(parse_floats(column, texts), texts, _LOSSY_FLOAT)
+        return _keep_if_lossless(parse_floats(column, strings), strings, _LOSSY_FLOAT)
     except BadColumn:
         return None
 
 
-def _keep_if_lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> pa.Array | None:
-    """Returns ``numbers``, or None if any source string matches the ``lossy`` pattern."""
-    if numbers is None or pc.any(pc.match_substring_regex(texts, lossy)).as_py():
+def _keep_if_lossless(
+    numbers: pa.Array | None, strings: pa.Array, lossy_pattern: str
+) -> pa.Array | None:
+    """Returns ``numbers``, or None if any source string matches the ``lossy_pattern`` pattern."""
+    if numbers is None or pc.any(pc.match_substring_regex(strings, lossy_pattern)).as_py():
         return None
     return numbers
 
 
-def _try_timestamps(column: Column, texts: pa.Array) -> pa.Array | None:
-    times = strict_cast(texts, UTC)
+def _try_timestamps(column: Column, strings: pa.Array) -> pa.Array | None:
+    times = strict_cast(strings, UTC)
     return None if times is None or is_outside_calendar(times) else times
 
 
@@ -73,12 +75,12 @@ class TypeInference:
     fitting: list[pa.DataType] = field(default_factory=lambda: list(_KINDS))
     is_empty: bool = True
 
-    def see(self, column: Column, texts: pa.Array) -> None:
+    def see(self, column: Column, strings: pa.Array) -> None:
         """Narrows the candidate types using another batch of values."""
-        texts = replace_with_null(texts, MISSING)
-        if texts.null_count < len(texts):
+        strings = replace_with_null(strings, MISSING)
+        if strings.null_count < len(strings):
             self.is_empty = False
-            self.fitting = [k for k in self.fitting if _KINDS[k](column, texts) is not None]
+            self.fitting = [k for k in self.fitting if _KINDS[k](column, strings) is not None]
 
     @property
     def type(self) -> pa.DataType:
@@ -88,19 +90,21 @@ class TypeInference:
         return next(iter(self.fitting), pa.string())
 
 
-def infer_cast(column: Column, texts: pa.Array, kind: pa.DataType) -> pa.Array:
+def infer_cast(column: Column, strings: pa.Array, arrow_type: pa.DataType) -> pa.Array:
     """Converts text to its inferred type."""
-    if pa.types.is_string(kind):
-        return texts
-    if pa.types.is_null(kind):
-        what = (
+    if pa.types.is_string(arrow_type):
+        return strings
+    if pa.types.is_null(arrow_type):
+        message = (
             f"column {column.name!r} contains only placeholders such as NA, which were read as null"
         )
-        column.remarks.add(what, pc.not_equal(texts, "").true_count)
-        return pa.nulls(len(texts))
-    non_null = replace_with_null(texts, MISSING)
-    values = _KINDS[kind](column, non_null)
-    if pa.types.is_floating(kind) and pc.count_distinct(values) != pc.count_distinct(non_null):
+        column.remarks.add(message, pc.not_equal(strings, "").true_count)
+        return pa.nulls(len(strings))
+    cleaned_strings = replace_with_null(strings, MISSING)
+    values = _KINDS[arrow_type](column, cleaned_strings)
+    if pa.types.is_floating(arrow_type) and pc.count_distinct(values) != pc.count_distinct(
+        cleaned_strings
+    ):
         column.remarks.sentences.append(
             f"column {column.name!r} was read as numbers, so values such as 1.1 and 1.10 are "
             "treated as equal. If the values are codes, pass the rows as Parquet or a data frame"
@@ -120,21 +124,25 @@ _TYPES = {
 }
 
 
-def natural_type(arrow: pa.DataType) -> tuple[DType | None, str]:
+def natural_type(arrow_type: pa.DataType) -> tuple[DType | None, str]:
     """Maps an Arrow type to a logical type. Returns (None, reason) if it is unsupported."""
-    kind = kind_of(arrow.value_type if pa.types.is_dictionary(arrow) else arrow)
+    kind = kind_of(arrow_type.value_type if pa.types.is_dictionary(arrow_type) else arrow_type)
     if kind == "decimal":
-        return ("int" if arrow.scale <= 0 else "float"), ""
+        return ("int" if arrow_type.scale <= 0 else "float"), ""
     if kind in ("list", "map"):
-        inner, _ = natural_type(arrow.value_type if kind == "list" else arrow.item_type)
-        dtype = f"list<{inner}>" if kind == "list" else f"map<str,{inner}>"
-        return (dtype if inner in SCALARS else None), f"features cannot use type {arrow}"
-    return _TYPES.get(kind), "it has no values" if kind == "null" else f"it is {arrow}"
+        element_dtype, _ = natural_type(
+            arrow_type.value_type if kind == "list" else arrow_type.item_type
+        )
+        dtype = f"list<{element_dtype}>" if kind == "list" else f"map<str,{element_dtype}>"
+        return (
+            dtype if element_dtype in SCALARS else None
+        ), f"features cannot use type {arrow_type}"
+    return _TYPES.get(kind), "it has no values" if kind == "null" else f"it is {arrow_type}"
 
 
-def is_local(arrow: pa.DataType) -> bool:
+def is_local(arrow_type: pa.DataType) -> bool:
     """Checks whether the type is a date or a naive timestamp."""
-    return kind_of(arrow) in ("day", "local time")
+    return kind_of(arrow_type) in ("day", "local time")
 
 
 def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
@@ -146,18 +154,21 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
         values = _to_array(column, values)
     if kind_of(values.type) != "text":
         return natural_type(values.type)
-    texts = values.cast(pa.string())
+    strings = values.cast(pa.string())
     inference = TypeInference()
-    inference.see(column, texts)
-    natural, reason = natural_type(inference.type)
-    if natural not in ("str", "time") or pc.all(pc.match_substring_regex(texts, r"^\d*$")).as_py():
-        return natural, reason
-    for dtype, read in (("float", parse_floats), ("time", times_from_text)):
+    inference.see(column, strings)
+    inferred_dtype, reason = natural_type(inference.type)
+    if (
+        inferred_dtype not in ("str", "time")
+        or pc.all(pc.match_substring_regex(strings, r"^\d*$")).as_py()
+    ):
+        return inferred_dtype, reason
+    for dtype, parse in (("float", parse_floats), ("time", times_from_text)):
         # Ids may look like numbers, but must stay strings.
-        if dtype == "float" and pc.any(pc.match_substring_regex(texts, CODES)).as_py():
+        if dtype == "float" and pc.any(pc.match_substring_regex(strings, CODES)).as_py():
             continue
         try:
-            read(column, texts)
+            parse(column, strings)
         except Unclear:
             raise
         except BadColumn:

@@ -79,15 +79,15 @@ _GROUPED_INTEGER = {
 """Whole numbers whose separators can only be thousands separators."""
 
 
-def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
+def strict_cast(strings: pa.Array, arrow_type: pa.DataType) -> pa.Array | None:
     """Casts strings with Arrow's parser. Returns None if any value is invalid.
 
     Arrow creates an error message for every value that does not fit, which is slow, so the first
     rows are tried separately.
     """
     try:
-        pc.cast(texts[:_PROBE_ROWS], kind)
-        return pc.cast(texts, kind)
+        pc.cast(strings[:_PROBE_ROWS], arrow_type)
+        return pc.cast(strings, arrow_type)
     except pa.ArrowInvalid:
         return None
 
@@ -111,15 +111,17 @@ def _strip_sign(text: str) -> str:
 
 
 def _implied_separators(numbers: Iterable[str], integers: Iterable[str]) -> set[str]:
-    separators = {sign for n in numbers for sign, form in _UNAMBIGUOUS.items() if form.fullmatch(n)}
+    separators = {
+        mark for n in numbers for mark, pattern in _UNAMBIGUOUS.items() if pattern.fullmatch(n)
+    }
     return separators | {
-        sign for n in integers for sign, form in _GROUPED_INTEGER.items() if form.fullmatch(n)
+        mark for n in integers for mark, pattern in _GROUPED_INTEGER.items() if pattern.fullmatch(n)
     }
 
 
-def _strip_units(texts: Iterable[str]) -> list[str]:
+def _strip_units(strings: Iterable[str]) -> list[str]:
     """Returns the numeric part of each value that has a unit."""
-    matches = (WITH_UNIT.fullmatch(text) for text in texts if "." in text or "," in text)
+    matches = (WITH_UNIT.fullmatch(text) for text in strings if "." in text or "," in text)
     return [match["number"] for match in matches if match and (match["before"] or match["after"])]
 
 
@@ -129,107 +131,109 @@ def unit_of(text: str) -> str:
     return (match and (match["before"] or match["after"])) or ""
 
 
-def parse_floats(column: Column, texts: pa.Array) -> pa.Array:
+def parse_floats(column: Column, strings: pa.Array) -> pa.Array:
     """Parses floats. Raises BadColumn for the first value that is invalid or ambiguous."""
-    numbers = None if column.decimal == "," else strict_cast(texts, pa.float64())
+    numbers = None if column.decimal == "," else strict_cast(strings, pa.float64())
     if numbers is None:
-        numbers = _parse_numbers(column, texts, "float", pa.float64())
+        numbers = _parse_numbers(column, strings, "float", pa.float64())
     elif column.decimal == UNCLEAR:
-        _check_values(column, texts, pc.invert(_matches(texts, _AMBIGUOUS)), "float")
+        _check_values(column, strings, pc.invert(_matches(strings, _AMBIGUOUS)), "float")
     if column.decimal != "," and not column.format.decimal:
         column.remarks.add(
             f"column {column.name!r} may use a period as its thousands separator (if so, pass "
             "--decimal ,): numbers like 1.250 were read as decimals",
-            _count_possible_thousands(texts),
+            _count_possible_thousands(strings),
         )
-    infinite = pc.fill_null(pc.is_inf(numbers), False)
-    if pc.any(infinite).as_py():  # such as the id 4758E59000
-        bad_row = pc.index(pc.and_(infinite, _matches(texts, r"\d")), True).as_py()
+    is_infinite = pc.fill_null(pc.is_inf(numbers), False)
+    if pc.any(is_infinite).as_py():  # such as the id 4758E59000
+        bad_row = pc.index(pc.and_(is_infinite, _matches(strings, r"\d")), True).as_py()
         if bad_row >= 0:
             hint = "Declare the column as str if these are ids."
             raise column.bad_value(
-                bad_row, texts[bad_row].as_py(), "is too large for a float", hint
+                bad_row, strings[bad_row].as_py(), "is too large for a float", hint
             )
     return numbers
 
 
-def _count_possible_thousands(texts: pa.Array) -> int:
+def _count_possible_thousands(strings: pa.Array) -> int:
     """Counts numbers such as 1.250, whose period may be a thousands separator.
 
     Returns 0 if there are too few such numbers, or if any value clearly uses a decimal point.
     """
-    for part in (texts[:_PROBE_ROWS], texts):  # the first rows usually rule it out
-        dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
-        if _matches(dotted, _AMBIGUOUS).false_count:
+    for sample in (strings[:_PROBE_ROWS], strings):  # the first rows usually rule it out
+        dotted_numbers = pc.utf8_trim_whitespace(sample.filter(pc.match_substring(sample, ".")))
+        if _matches(dotted_numbers, _AMBIGUOUS).false_count:
             return 0
-    return len(dotted) if len(dotted) >= _MIN_THOUSANDS_MATCHES else 0
+    return len(dotted_numbers) if len(dotted_numbers) >= _MIN_THOUSANDS_MATCHES else 0
 
 
-def parse_ints(column: Column, texts: pa.Array) -> pa.Array:
+def parse_ints(column: Column, strings: pa.Array) -> pa.Array:
     """Parses integers, including integral values such as 2.0."""
-    if (numbers := strict_cast(texts, pa.int64())) is not None:
+    if (numbers := strict_cast(strings, pa.int64())) is not None:
         # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
-        has_wrapped = pc.and_(pc.less(numbers, 0), pc.starts_with(texts, "0"))
-        _check_values(column, texts, pc.invert(pc.fill_null(has_wrapped, False)), "int")
+        has_overflowed = pc.and_(pc.less(numbers, 0), pc.starts_with(strings, "0"))
+        _check_values(column, strings, pc.invert(pc.fill_null(has_overflowed, False)), "int")
         return numbers
-    return _parse_numbers(column, replace_with_null(texts, _NOT_A_NUMBER), "int", pa.int64())
+    return _parse_numbers(column, replace_with_null(strings, _NOT_A_NUMBER), "int", pa.int64())
 
 
-def parse_bools(column: Column, texts: pa.Array) -> pa.Array:
+def parse_bools(column: Column, strings: pa.Array) -> pa.Array:
     """Parses booleans, such as true, t, yes and 1."""
-    if (values := strict_cast(texts, pa.bool_())) is not None:
+    if (values := strict_cast(strings, pa.bool_())) is not None:
         return values
-    words = pc.utf8_lower(clean_strings(texts))
-    _check_values(column, texts, pc.or_(pc.is_in(words, _BOOLS), words.is_null()), "bool")
+    words = pc.utf8_lower(clean_strings(strings))
+    _check_values(column, strings, pc.or_(pc.is_in(words, _BOOLS), words.is_null()), "bool")
     return pc.if_else(words.is_null(), pa.scalar(None, pa.bool_()), pc.is_in(words, _TRUE))
 
 
-def clean_strings(texts: pa.Array) -> pa.Array:
+def clean_strings(strings: pa.Array) -> pa.Array:
     """Trims whitespace and replaces missing-value markers with null."""
-    return replace_with_null(pc.utf8_trim_whitespace(texts), MISSING)
+    return replace_with_null(pc.utf8_trim_whitespace(strings), MISSING)
 
 
-def replace_with_null(texts: pa.Array, words: pa.Array) -> pa.Array:
-    """Replaces every string that appears in ``words`` with null."""
-    return pc.if_else(pc.is_in(texts, words), pa.scalar(None, pa.string()), texts)
+def replace_with_null(strings: pa.Array, null_markers: pa.Array) -> pa.Array:
+    """Replaces every string that appears in ``null_markers`` with null."""
+    return pc.if_else(pc.is_in(strings, null_markers), pa.scalar(None, pa.string()), strings)
 
 
-def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
+def _parse_numbers(
+    column: Column, strings: pa.Array, dtype: str, arrow_type: pa.DataType
+) -> pa.Array:
     separator = "" if column.decimal in (None, UNCLEAR) else column.decimal
     pattern = (_FLOATS if dtype == "float" else _INTS)[separator]
-    numbers = pc.replace_substring(clean_strings(texts), "\u2212", "-")
+    numbers = pc.replace_substring(clean_strings(strings), "\u2212", "-")
     numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
-    allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{pattern}))$")
+    is_valid = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{pattern}))$")
     if column.decimal == UNCLEAR:
-        allowed = pc.and_(allowed, pc.invert(_matches(numbers, _AMBIGUOUS)))
-    _check_values(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
-    groups = f"{_GROUP_SEPARATOR}|\\." if separator == "," else f"{_GROUP_SEPARATOR}|,"
-    numbers = pc.replace_substring_regex(numbers, groups, "")
+        is_valid = pc.and_(is_valid, pc.invert(_matches(numbers, _AMBIGUOUS)))
+    _check_values(column, strings, pc.or_(is_valid, numbers.is_null()), dtype)
+    grouping_pattern = f"{_GROUP_SEPARATOR}|\\." if separator == "," else f"{_GROUP_SEPARATOR}|,"
+    numbers = pc.replace_substring_regex(numbers, grouping_pattern, "")
     if separator == ",":
         numbers = pc.replace_substring(numbers, ",", ".")
     if dtype == "int":
         numbers = pc.replace_substring_regex(numbers, r"^\+|\.0*$", "")
     try:
-        return pc.cast(numbers, kind)
+        return pc.cast(numbers, arrow_type)
     except pa.ArrowInvalid:
-        bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, kind))
-    raise column.bad_value(bad_row, texts[bad_row].as_py(), f"is not {dtype}", HINTS[dtype])
+        bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, arrow_type))
+    raise column.bad_value(bad_row, strings[bad_row].as_py(), f"is not {dtype}", HINTS[dtype])
 
 
-def _matches(texts: pa.Array, pattern: str) -> pa.Array:
-    return pc.fill_null(pc.match_substring_regex(texts, pattern), False)
+def _matches(strings: pa.Array, pattern: str) -> pa.Array:
+    return pc.fill_null(pc.match_substring_regex(strings, pattern), False)
 
 
-def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
+def _check_values(column: Column, strings: pa.Array, is_valid: pa.Array, dtype: str) -> None:
     """Raises BadColumn for the first invalid value, suggesting a format option if possible."""
-    bad_row = pc.index(allowed, False).as_py()
+    bad_row = pc.index(is_valid, False).as_py()
     if bad_row < 0:
         return
-    text = texts[bad_row].as_py()
-    forms = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
+    text = strings[bad_row].as_py()
+    patterns = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
     number = _strip_sign(text).lstrip("+-")
     candidates = [
-        sign for sign in (".", ",") if sign in forms and re.fullmatch(forms[sign], number)
+        mark for mark in (".", ",") if mark in patterns and re.fullmatch(patterns[mark], number)
     ]
     if len(candidates) == 2 and column.decimal not in candidates:
         hint = "Specify the decimal separator with --decimal , or --decimal ."
@@ -243,12 +247,12 @@ def _check_values(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str
         raise column.bad_value(
             bad_row, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"
         )
-    if forms and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
+    if patterns and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
         hint = "Use a leading minus sign for negative numbers and no sign for positive numbers."
         raise column.bad_value(
             bad_row, text, f"is not {dtype}, because its sign is ambiguous", hint
         )
-    if forms and (unit := unit_of(text)):
+    if patterns and (unit := unit_of(text)):
         option = json.dumps({column.name: unit}, ensure_ascii=False)
         hint = f"Remove {unit}, or add units={option} to the source if all values use this unit."
         raise column.bad_value(bad_row, text, f"is not {dtype}", hint)

@@ -24,8 +24,8 @@ def periods_as_text(batch: pa.RecordBatch) -> pa.RecordBatch:
             column = batch.column(index)
             ordinals = pc.dictionary_encode(getattr(column, "storage", column))
             periods = (pd.Period(ordinal=n, freq=frequency) for n in ordinals.dictionary.tolist())
-            texts = pa.array(map(str, periods), pa.string()).take(ordinals.indices)
-            batch = batch.set_column(index, field.name, texts)
+            strings = pa.array(map(str, periods), pa.string()).take(ordinals.indices)
+            batch = batch.set_column(index, field.name, strings)
     return batch
 
 

@@ -14,19 +14,19 @@ from tondo.features.reading.files import DataFile
 PIECE_ROWS = 500_000
 
 
-def row_ranges(rows: Sequence[int], max_rows: int) -> Iterator[range]:
+def row_ranges(row_counts: Sequence[int], max_rows: int) -> Iterator[range]:
     """Groups consecutive parts into ranges of at most ``max_rows`` rows.
 
-    ``rows`` holds each part's row count. An oversized part gets its own range.
+    ``row_counts`` holds each part's row count. An oversized part gets its own range.
     """
     start = total = 0
-    for part, count in enumerate(rows):
-        if part > start and total + count > max_rows:
-            yield range(start, part)
-            start, total = part, 0
+    for index, count in enumerate(row_counts):
+        if index > start and total + count > max_rows:
+            yield range(start, index)
+            start, total = index, 0
         total += count
-    if rows:
-        yield range(start, len(rows))
+    if row_counts:
+        yield range(start, len(row_counts))
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,44 +61,50 @@ def preview(
     file: DataFile, format: Format, schema: Mapping[str, DType] | None = None, rows: int = 3
 ) -> Preview:
     """Previews a file's first rows. Types are inferred unless ``schema`` is passed."""
-    reader, declared = open_file(file, format, schema or {}), schema or {}
+    reader, declared_types = open_file(file, format, schema or {}), schema or {}
     duplicates = duplicate_names(reader.names)
     names = [name for name in reader.names if name and name not in duplicates]
-    declared_names = {header: n for n, header in match_columns(file.name, declared, names).items()}
-    piece = next(read_pieces(reader, names), None) if names else None
+    declared_names = {
+        header: n for n, header in match_columns(file.name, declared_types, names).items()
+    }
+    batch = next(read_pieces(reader, names), None) if names else None
     columns = []
     for header in names:
-        values = [] if piece is None else piece.columns[header][:SAMPLE_ROWS]
+        values = [] if batch is None else batch.columns[header][:SAMPLE_ROWS]
         name = declared_names.get(header, header)
-        decimal = None if piece is None else piece.decimal or format.decimal
-        numbers = None if piece is None else piece.row_numbers
-        column = Column(file.name, name, 1, format, decimal, row_numbers=numbers)
+        decimal = None if batch is None else batch.decimal or format.decimal
+        row_numbers = None if batch is None else batch.row_numbers
+        column = Column(file.name, name, 1, format, decimal, row_numbers=row_numbers)
         if schema is None or name in schema:
-            columns.append(_preview_column(column, values, declared.get(name), rows))
+            columns.append(_preview_column(column, values, declared_types.get(name), rows))
         else:
             columns.append(PreviewColumn(name, None, _to_list(values[:rows]), "not in the schema"))
     columns += [
         PreviewColumn(name, None, [], "duplicate column in the file") for name in duplicates if name
     ]
-    missing = set(declared).difference(declared_names.values(), duplicates, file.folders)
+    missing_columns = set(declared_types).difference(
+        declared_names.values(), duplicates, file.folders
+    )
     reason = "not found in the file"
-    columns += [PreviewColumn(name, None, [], reason) for name in declared if name in missing]
-    remarks = [text.removeprefix(f"{file.name}: ") for text in piece.remarks] if piece else []
+    columns += [
+        PreviewColumn(name, None, [], reason) for name in declared_types if name in missing_columns
+    ]
+    remarks = [text.removeprefix(f"{file.name}: ") for text in batch.remarks] if batch else []
     return Preview(", ".join([*_describe_format(file, reader), *remarks]), columns)
 
 
 def _preview_column(
-    column: Column, values: Any, declared: DType | None, rows: int
+    column: Column, values: Any, declared_dtype: DType | None, row_count: int
 ) -> PreviewColumn:
     try:
-        dtype, reason = (declared, "") if declared else suggested_type(column, values)
+        dtype, reason = (declared_dtype, "") if declared_dtype else suggested_type(column, values)
         typed_values = values if dtype is None else cast_column(column, values, dtype)
     except BadColumn as error:
         reason = error.what.removeprefix(str(column)).lstrip(",: ")
-        return PreviewColumn(column.name, None, _to_list(values[:rows]), reason, error.hint)
-    rule = _suggest_rule(typed_values) if dtype and not declared else ""
+        return PreviewColumn(column.name, None, _to_list(values[:row_count]), reason, error.hint)
+    rule = _suggest_rule(typed_values) if dtype and not declared_dtype else ""
     return PreviewColumn(
-        column.name, dtype, _to_list(typed_values[:rows]), "" if dtype else reason, rule=rule
+        column.name, dtype, _to_list(typed_values[:row_count]), "" if dtype else reason, rule=rule
     )
 
 
@@ -108,8 +114,8 @@ def _suggest_rule(values: Any) -> str:
         return ""
     if pa.types.is_string(values.type):
         categories = sorted(text for text in values.unique().to_pylist() if text is not None)
-        is_few = 0 < len(categories) <= _MAX_CATEGORIES
-        return f".is_in({json.dumps(categories, ensure_ascii=False)})" if is_few else ""
+        has_few_categories = 0 < len(categories) <= _MAX_CATEGORIES
+        return f".is_in({json.dumps(categories, ensure_ascii=False)})" if has_few_categories else ""
     if pa.types.is_integer(values.type) or pa.types.is_floating(values.type):
         minimum = pc.min(values).as_py()
         return " >= 0" if minimum is not None and minimum >= 0 else ""

@@ -44,15 +44,22 @@ class _QuoteScanner:
 
     def __init__(self, name: str, layout: Layout) -> None:
         self._name, self._layout = name, layout
-        ends = re.escape(layout.separator) + r"\r\n"
+        delimiters = re.escape(layout.separator) + r"\r\n"
         has_escapes = layout.escaped and not layout.spaced
-        special, pair = (r'"\\', r'""|\\.') if has_escapes else ('"', '""')
-        short = rf'(?<![^{ends}])"[^{special}\r\n]*(?:""[^{special}\r\n]*)*"(?![^{ends}])'
-        literal = rf'(?<=[^{ends} ])"' + (r'|\\."*' if has_escapes else "")
+        metachars, escape_sequence = (r'"\\', r'""|\\.') if has_escapes else ('"', '""')
+        simple_value = (
+            rf'(?<![^{delimiters}])"[^{metachars}\r\n]*'
+            rf'(?:""[^{metachars}\r\n]*)*"(?![^{delimiters}])'
+        )
+        literal_quote = rf'(?<=[^{delimiters} ])"' + (r'|\\."*' if has_escapes else "")
         # Ordinary text is skipped in one match, because a step in Python for each value is slow.
-        self._ordinary = re.compile(rf"[^{special}]*(?:(?:{short}|{literal})[^{special}]*)*", re.S)
-        self._inside = re.compile(rf"[^{special}]*(?:(?:{pair})[^{special}]*)*", re.S)
-        self._field_end = re.compile(rf" *(?![^{ends}])")
+        self._ordinary = re.compile(
+            rf"[^{metachars}]*(?:(?:{simple_value}|{literal_quote})[^{metachars}]*)*", re.S
+        )
+        self._inside = re.compile(
+            rf"[^{metachars}]*(?:(?:{escape_sequence})[^{metachars}]*)*", re.S
+        )
+        self._field_end = re.compile(rf" *(?![^{delimiters}])")
         self._value: _QuotedValue | None = None
         self._line, self._counted = 1, 0
         self._warnings: dict[str, tuple[int, int]] = {}
@@ -75,8 +82,9 @@ class _QuoteScanner:
                 f"Add the closing quote, or check that the file was written completely. {_HINT}",
             )
         return tuple(
-            f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: {what}. {_HINT}"
-            for what, (line, count) in self._warnings.items()
+            f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: "
+            f"{message}. {_HINT}"
+            for message, (line, count) in self._warnings.items()
         )
 
     def _skip(self, block: str, pos: int) -> int:
@@ -116,9 +124,9 @@ class _QuoteScanner:
             self._warn(value, "text follows a closing quote, so the quotes are dropped")
         return end + 1
 
-    def _warn(self, value: _QuotedValue, what: str) -> None:
-        line, count = self._warnings.get(what, (value.line, 0))
-        self._warnings[what] = line, count + 1
+    def _warn(self, value: _QuotedValue, message: str) -> None:
+        line, count = self._warnings.get(message, (value.line, 0))
+        self._warnings[message] = line, count + 1
 
     def _line_at(self, block: str, pos: int) -> int:
         """Returns the line number at an offset. Offsets must not decrease between calls."""

@@ -70,23 +70,23 @@ def normalize_date(text: str, order: str | None) -> tuple[str, bool]:
     ``order`` is the field order for dates such as 01/02/25. Unrecognized text is returned
     unchanged.
     """
-    plain = _WEEKDAY.sub("", " ".join(text.lower().split()))
-    plain = _EAST_ASIAN.sub(r"\1/\2/\3 ", plain).rstrip()
-    if match := _MONTH_ONLY.fullmatch(plain):
-        return f"{plain}-01", False
-    if match := _NUMERIC.fullmatch(plain):
-        first, _, middle, last, rest = match.groups()
+    normalized_text = _WEEKDAY.sub("", " ".join(text.lower().split()))
+    normalized_text = _EAST_ASIAN.sub(r"\1/\2/\3 ", normalized_text).rstrip()
+    if match := _MONTH_ONLY.fullmatch(normalized_text):
+        return f"{normalized_text}-01", False
+    if match := _NUMERIC.fullmatch(normalized_text):
+        first, _, middle, last, time_suffix = match.groups()
         if len(first) == 4 or len(last) == 4:
-            return f"{first}/{middle}/{last}{_normalize_clock(rest)}", False
+            return f"{first}/{middle}/{last}{_normalize_clock(time_suffix)}", False
         if order == "year-first" and len(first) == 2:
-            return f"{_expand_year(first)}/{middle}/{last}{_normalize_clock(rest)}", True
+            return f"{_expand_year(first)}/{middle}/{last}{_normalize_clock(time_suffix)}", True
         if order in ("day-first", "month-first") and len(last) == 2:
-            return f"{first}/{middle}/{_expand_year(last)}{_normalize_clock(rest)}", True
+            return f"{first}/{middle}/{_expand_year(last)}{_normalize_clock(time_suffix)}", True
     # Without the option, Nov-25 could also be a day.
-    for form in (
+    for pattern in (
         (*_MONTH_NAME_PATTERNS, _MONTH_AND_SHORT_YEAR) if order == MONTHS else _MONTH_NAME_PATTERNS
     ):
-        if (match := form.fullmatch(plain)) and match["month"] in _MONTHS:
+        if (match := pattern.fullmatch(normalized_text)) and match["month"] in _MONTHS:
             parts = match.groupdict()
             year = parts["year"].lstrip("'")
             date = f"{_expand_year(year)}/{_MONTHS[parts['month']]}/{parts.get('day', 1)}"
@@ -127,8 +127,8 @@ def _expand_year(digits: str) -> str:
     return f"{20 if int(digits) < CENTURY_PIVOT else 19}{digits}"
 
 
-def _normalize_clock(rest: str | None) -> str:
-    text = rest or ""
+def _normalize_clock(time_suffix: str | None) -> str:
+    text = time_suffix or ""
     for pattern, replacement in _TIME_REWRITES:
         text = pattern.sub(replacement, text)
     return text.rstrip().upper()

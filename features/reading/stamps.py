@@ -34,15 +34,15 @@ class _CompactFormat:
 
     def read(self, numbers: Integers) -> tuple[Integers, Mask]:
         """Parses numbers in this format. Returns naive timestamps (µs) and a validity mask."""
-        digits, year_digits = len(self.name), self.name.count("Y")
-        year, rest = np.divmod(numbers, 10 ** (digits - year_digits))
+        digit_count, year_digits = len(self.name), self.name.count("Y")
+        year, remainder = np.divmod(numbers, 10 ** (digit_count - year_digits))
         if year_digits == 2:
             year = year + np.where(year < CENTURY_PIVOT, 2000, 1900)
-        rest, micros = np.divmod(rest * 10 ** (16 - digits + year_digits), 10**6)
-        month, day, hour, minute, second = (rest // 100**n % 100 for n in range(4, -1, -1))
+        remainder, micros = np.divmod(remainder * 10 ** (16 - digit_count + year_digits), 10**6)
+        month, day, hour, minute, second = (remainder // 100**n % 100 for n in range(4, -1, -1))
         start = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
         days = start.astype("datetime64[D]") + (day - 1)
-        is_valid = (numbers >= 10 ** (digits - 1)) & (numbers < 10**digits)
+        is_valid = (numbers >= 10 ** (digit_count - 1)) & (numbers < 10**digit_count)
         is_valid &= ((year >= self.first_year) & (year < 2200)) | (year == 9999)
         is_valid &= (month >= 1) & (month <= 12) & (days.astype("datetime64[M]") == start)
         is_valid &= (hour < 24) & (minute < 60) & (second < 60)
@@ -79,12 +79,12 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
     integers = _to_integers(numbers)
     if not (formats := _likely_formats(integers)):
         return None
-    form, is_null = formats[0], numbers.is_null().to_numpy(zero_copy_only=False)
-    micros, is_valid = form.read(integers)
-    unit_hint = f" For Unix timestamps, use --times {form.unit}." if form.unit else ""
+    time_format, is_null = formats[0], numbers.is_null().to_numpy(zero_copy_only=False)
+    micros, is_valid = time_format.read(integers)
+    unit_hint = f" For Unix timestamps, use --times {time_format.unit}." if time_format.unit else ""
     if len(bad_rows := np.flatnonzero(~is_valid & ~is_null)):
         reason, hint = (
-            f"does not match the column's timestamp format ({form.name})",
+            f"does not match the column's timestamp format ({time_format.name})",
             f"Correct the value.{unit_hint}",
         )
         raise column.bad_value(int(bad_rows[0]), numbers[bad_rows[0]].as_py(), reason, hint)
@@ -95,17 +95,22 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
             row, int(integers[row]), reason, "Store the column as strings or integers."
         )
     if len(formats) > 1:
-        reason = f"{integers[row]} is ambiguous: it matches both {form.name} and {formats[1].name}"
+        reason = (
+            f"{integers[row]} is ambiguous: "
+            f"it matches both {time_format.name} and {formats[1].name}"
+        )
         raise column.ambiguity_error(
             row, reason, f"If the values are dates, format them as 2025-03-01T12:30.{unit_hint}"
         )
-    is_unambiguous = form.is_evident or column.format.dates == "year-first"
+    is_unambiguous = time_format.is_evident or column.format.dates == "year-first"
     if not is_unambiguous or column.format.zone is None:
         options = [] if is_unambiguous else ["--dates year-first"]
         options += [] if column.format.zone else ["a time zone, such as --times UTC"]
-        caveat = "but may be a Unix timestamp" if form.unit else "without a time zone"
-        hint = f"To parse the values as {form.name}, add {' and '.join(options)}.{unit_hint}"
-        raise column.ambiguity_error(row, f"{integers[row]} looks like {form.name}, {caveat}", hint)
+        caveat = "but may be a Unix timestamp" if time_format.unit else "without a time zone"
+        hint = f"To parse the values as {time_format.name}, add {' and '.join(options)}.{unit_hint}"
+        raise column.ambiguity_error(
+            row, f"{integers[row]} looks like {time_format.name}, {caveat}", hint
+        )
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
 
@@ -123,12 +128,20 @@ def _likely_formats(numbers: Integers) -> list[_CompactFormat]:
     sample = np.unique(sample[:: len(sample) // 1_000 + 1])
     if not len(sample):
         return []
-    digits = len(str(sample[len(sample) // 2]))
-    counts = {form: form.read(sample)[1].sum() for form in _FORMATS if len(form.name) == digits}
+    digit_count = len(str(sample[len(sample) // 2]))
+    counts = {
+        time_format: time_format.read(sample)[1].sum()
+        for time_format in _FORMATS
+        if len(time_format.name) == digit_count
+    }
     best_count = max(counts.values(), default=0)
     if best_count <= len(sample) / 2:
         return []
-    formats = [form for form, count in counts.items() if count == best_count]
+    formats = [time_format for time_format, count in counts.items() if count == best_count]
     if len(formats) > 1:  # rows outside of the sample may decide
-        formats = [form for form in formats if form.read(numbers[numbers != 0])[1].all()] or formats
+        formats = [
+            time_format
+            for time_format in formats
+            if time_format.read(numbers[numbers != 0])[1].all()
+        ] or formats
     return formats

@@ -22,28 +22,31 @@ _MIN_TERMS = 1.5
 
 
 def subtotal_rows(
-    texts: Iterable[pa.Array], numbers: Callable[[], Iterable[npt.NDArray[np.float64]]]
+    string_columns: Iterable[pa.Array],
+    get_number_columns: Callable[[], Iterable[npt.NDArray[np.float64]]],
 ) -> dict[int, str]:
     """Finds labeled rows whose sum equals the sum of all other rows.
 
-    Returns the labels by row index. ``numbers`` is a callback that returns the numeric columns. It
-    is only called if a column in ``texts`` contains a label such as Total.
+    Returns the labels by row index. ``get_number_columns`` is a callback that returns the numeric
+    columns. It is only called if a column in ``string_columns`` contains a label such as Total.
     """
     labels: dict[int, str] = {}
-    for column in texts:
+    for column in string_columns:
         matches = pc.index_in(column, pa.array(LABELS).cast(column.type))
         count = len(column) - matches.null_count
         if not _MIN_ROWS <= count <= matches.null_count / _MIN_TERMS:
             continue
         is_total = matches.is_valid().to_numpy(zero_copy_only=False)
-        if any(_have_same_sum(each[is_total], each[~is_total]) for each in numbers()):
+        if any(
+            _have_same_sum(values[is_total], values[~is_total]) for values in get_number_columns()
+        ):
             words = (LABELS[index] for index in matches.drop_null().to_pylist())
             labels.update(zip(np.flatnonzero(is_total).tolist(), words, strict=True))
     return dict(sorted(labels.items()))
 
 
 def _have_same_sum(totals: npt.NDArray[np.float64], terms: npt.NDArray[np.float64]) -> bool:
-    totals, terms = (each[np.isfinite(each) & (each != 0)] for each in (totals, terms))
+    totals, terms = (values[np.isfinite(values) & (values != 0)] for values in (totals, terms))
     if not _MIN_ROWS <= len(totals) <= len(terms) / _MIN_TERMS:
         return False
     # A piece of a large file has only some of the rows of each group.

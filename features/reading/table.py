@@ -49,13 +49,13 @@ def read_pieces(
 ) -> Iterator[Piece]:
     """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
     with wrap_read_errors(reader.file):
-        for piece in reader.pieces(names, groups):
+        for batch in reader.pieces(names, groups):
             remarks = (
                 ()
                 if isinstance(reader, TextTableReader)
-                else totals_remarks(reader.file.name, piece)
+                else totals_remarks(reader.file.name, batch)
             )
-            yield replace(piece, remarks=(*piece.remarks, *remarks))
+            yield replace(batch, remarks=(*batch.remarks, *remarks))
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,49 +83,51 @@ class TypedRows:
     @property
     def columns(self) -> Collection[str]:
         """The declared columns found in the file or its partition path, plus optional columns."""
-        others = (*self.file.folders, *(self.format.optional or ()))
-        return {*self.names, *(name for name in others if name in self.schema)}
+        implicit_columns = (*self.file.folders, *(self.format.optional or ()))
+        return {*self.names, *(name for name in implicit_columns if name in self.schema)}
 
     @property
     def others(self) -> Sequence[str]:
         """The file columns that are not declared in the schema."""
-        used = {"", *self.names.values()}
-        return [name for name in self.reader.names if not (name in used or is_index(name))]
+        used_names = {"", *self.names.values()}
+        return [name for name in self.reader.names if not (name in used_names or is_index(name))]
 
     def tables(self, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
         """Yields the rows in batches. Raises BadColumn for a value that cannot be converted."""
         names = dict(self.names)
         if self.file.kind == "json":  # a field may first appear after the rows that gave the names
-            absent = (n for n in self.schema if n not in names and n not in self.file.folders)
-            names |= {name: name for name in absent if not name.startswith("__")}
-        for piece in read_pieces(self.reader, list(names.values()), groups):
-            yield cast_piece(self.file, piece, self.schema, self.format, names, self.remarks)
+            absent_columns = (
+                n for n in self.schema if n not in names and n not in self.file.folders
+            )
+            names |= {name: name for name in absent_columns if not name.startswith("__")}
+        for batch in read_pieces(self.reader, list(names.values()), groups):
+            yield cast_piece(self.file, batch, self.schema, self.format, names, self.remarks)
 
 
 def cast_piece(
     file: DataFile | str,
-    piece: Piece,
+    batch: Piece,
     schema: Mapping[str, DType],
     format: Format,
     names: Mapping[str, str],
     remarks: Remarks,
 ) -> pa.Table:
     """Casts a batch of rows to a schema's types. Missing columns are null."""
-    file_name, folders = (file, {}) if isinstance(file, str) else (file.name, file.folders)
-    remarks.sentences += piece.remarks
+    file_name, partition_values = (file, {}) if isinstance(file, str) else (file.name, file.folders)
+    remarks.sentences += batch.remarks
     arrays = {}
     for name, dtype in schema.items():
-        decimal = piece.decimal or format.decimal
+        decimal = batch.decimal or format.decimal
         column = Column(
-            file_name, name, piece.first_row, format, decimal, remarks, piece.row_numbers
+            file_name, name, batch.first_row, format, decimal, remarks, batch.row_numbers
         )
         if name in names:
-            arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
-            _check_partition_value(column, arrays[name], folders.get(name), dtype)
-        elif folders.get(name) is not None:
-            arrays[name] = _constant_column(column, folders[name], dtype, piece.rows)
+            arrays[name] = cast_column(column, batch.columns[names[name]], dtype)
+            _check_partition_value(column, arrays[name], partition_values.get(name), dtype)
+        elif partition_values.get(name) is not None:
+            arrays[name] = _constant_column(column, partition_values[name], dtype, batch.rows)
         else:
-            arrays[name] = pa.nulls(piece.rows, to_arrow(dtype))
+            arrays[name] = pa.nulls(batch.rows, to_arrow(dtype))
     return pa.table(arrays)
 
 
@@ -137,18 +139,20 @@ def _check_partition_value(
     if text is None or dtype not in ("str", "int", "bool"):
         return
     try:
-        expected = cast_column(Column(column.file, column.name), pa.array([text]), dtype)[0]
+        expected_value = cast_column(Column(column.file, column.name), pa.array([text]), dtype)[0]
     except BadInput:
-        equal = 0
+        match_count = 0
     else:
-        equal = pc.sum(pc.equal(values, expected)).as_py() or 0
-    what = f"column {column.name} in the file overrides the partition folder {column.name}={text}"
-    column.remarks.add(what, len(values) - equal)
+        match_count = pc.sum(pc.equal(values, expected_value)).as_py() or 0
+    message = (
+        f"column {column.name} in the file overrides the partition folder {column.name}={text}"
+    )
+    column.remarks.add(message, len(values) - match_count)
 
 
-def _constant_column(column: Column, text: str | None, dtype: DType, rows: int) -> pa.Array:
+def _constant_column(column: Column, text: str | None, dtype: DType, row_count: int) -> pa.Array:
     value = cast_column(column, pa.array([text], pa.string()), dtype)
-    return pa.repeat(value[0], rows)
+    return pa.repeat(value[0], row_count)
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,15 +182,19 @@ class WholeFiles:
         readers = [open_file(file, format, needed) for file in files]
         schemas = [_resolve_schema(reader, needed, format) for reader in readers]
         names = {name for schema in schemas for name in schema.names}
-        folders = []  # columns that are only in folder names
+        partition_fields = []  # columns that are only in folder names
         for name in dict.fromkeys(name for file in files for name in file.folders):
             if name not in names:
                 inference = TypeInference()
-                texts = pa.array([file.folders.get(name) for file in files], pa.string())
-                inference.see(Column("folders", name), texts)
-                folders.append((name, to_arrow(needed[name]) if name in needed else inference.type))
+                partition_values = pa.array([file.folders.get(name) for file in files], pa.string())
+                inference.see(Column("folders", name), partition_values)
+                partition_fields.append(
+                    (name, to_arrow(needed[name]) if name in needed else inference.type)
+                )
         try:
-            schema = pa.unify_schemas([*schemas, pa.schema(folders)], promote_options="permissive")
+            schema = pa.unify_schemas(
+                [*schemas, pa.schema(partition_fields)], promote_options="permissive"
+            )
         except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
             raise BadInput(
                 f"the files have incompatible schemas: {error}", "Load each file separately."
@@ -197,37 +205,37 @@ class WholeFiles:
         """Yields the rows of all files in order, in batches."""
         for reader in self.files:
             names = _map_column_names(reader, self.needed)
-            for piece in read_pieces(reader, list(names.values())):
-                self.remarks.sentences += piece.remarks
-                columns = [self._column(reader.file, piece, names, field) for field in self.schema]
+            for batch in read_pieces(reader, list(names.values())):
+                self.remarks.sentences += batch.remarks
+                columns = [self._column(reader.file, batch, names, field) for field in self.schema]
                 yield pa.Table.from_arrays(columns, schema=self.schema)
 
     def _column(
-        self, file: DataFile, piece: Piece, names: Mapping[str, str], field: pa.Field
+        self, file: DataFile, batch: Piece, names: Mapping[str, str], field: pa.Field
     ) -> pa.Array:
-        decimal = piece.decimal or self.format.decimal
+        decimal = batch.decimal or self.format.decimal
         column = Column(
             file.name,
             field.name,
-            piece.first_row,
+            batch.first_row,
             self.format,
             decimal,
             self.remarks,
-            piece.row_numbers,
+            batch.row_numbers,
         )
         if field.name in names:
-            values = _cast(column, piece.columns[names[field.name]], field, self.needed)
+            values = _cast(column, batch.columns[names[field.name]], field, self.needed)
             if field.name in self.needed and values.type == to_arrow(self.needed[field.name]):
                 text = file.folders.get(field.name)
                 _check_partition_value(column, values, text, self.needed[field.name])
             return values
         if file.folders.get(field.name) is None:
-            return pa.nulls(piece.rows, field.type)
-        texts = pa.array([file.folders[field.name]], pa.string())
-        return pa.repeat(_cast(column, texts, field, self.needed)[0], piece.rows)
+            return pa.nulls(batch.rows, field.type)
+        partition_values = pa.array([file.folders[field.name]], pa.string())
+        return pa.repeat(_cast(column, partition_values, field, self.needed)[0], batch.rows)
 
 
-def _map_column_names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
+def _map_column_names(reader: FileReader, required_types: Mapping[str, DType]) -> dict[str, str]:
     """Maps output column names to file column names.
 
     Raises BadInput if two columns have the same name.
@@ -237,60 +245,68 @@ def _map_column_names(reader: FileReader, needed: Mapping[str, DType]) -> dict[s
         raise BadInput(
             f"{reader.file.name} has two columns named {duplicate!r}", "Rename one column."
         )
-    parts = [name for name in needed if name in reader.names and name not in names]
-    in_file = match_columns(reader.file.name, needed, [*names, *parts])
-    renamed = {header: name for name, header in in_file.items()}
-    return {renamed.get(name, name): name for name in [*names, *parts]}
+    nested_names = [name for name in required_types if name in reader.names and name not in names]
+    header_by_name = match_columns(reader.file.name, required_types, [*names, *nested_names])
+    name_by_header = {header: name for name, header in header_by_name.items()}
+    return {name_by_header.get(name, name): name for name in [*names, *nested_names]}
 
 
-def _resolve_schema(reader: FileReader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
+def _resolve_schema(
+    reader: FileReader, required_types: Mapping[str, DType], format: Format
+) -> pa.Schema:
     """Returns a file's schema from its declared, native or inferred column types."""
-    names = _map_column_names(reader, needed)
+    names = _map_column_names(reader, required_types)
     if (schema := reader.schema) is not None:
         types = {name: schema.field(header).type for name, header in names.items()}
-        return pa.schema([(name, _resolve_type(types[name], needed.get(name))) for name in names])
-    others = {name: header for name, header in names.items() if name not in needed}
+        return pa.schema(
+            [(name, _resolve_type(types[name], required_types.get(name))) for name in names]
+        )
+    undeclared_columns = {
+        name: header for name, header in names.items() if name not in required_types
+    }
     if reader.file.kind == "json":
-        types = _infer_json_types(reader, others)
+        types = _infer_json_types(reader, undeclared_columns)
     else:
-        types = _infer_text_types(reader, others, format)
-    return pa.schema([(n, to_arrow(needed[n]) if n in needed else types[n]) for n in names])
+        types = _infer_text_types(reader, undeclared_columns, format)
+    return pa.schema(
+        [(n, to_arrow(required_types[n]) if n in required_types else types[n]) for n in names]
+    )
 
 
-def _resolve_type(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
+def _resolve_type(arrow_type: pa.DataType, dtype: DType | None) -> pa.DataType:
     """Chooses a required column's type, preferring the file's type if features support it.
 
     Keys are not cast, so that a join can reject mismatched key types. Only timestamp columns are
     converted from numbers or strings.
     """
-    if dtype is None or pa.types.is_null(kind):
-        return kind
+    if dtype is None or pa.types.is_null(arrow_type):
+        return arrow_type
     try:
-        use_file_type = dtype in (from_arrow(kind), "str", "int", "float", "bool")
+        use_file_type = dtype in (from_arrow(arrow_type), "str", "int", "float", "bool")
     except BadInput:
         use_file_type = False
-    return kind if use_file_type else to_arrow(dtype)
+    return arrow_type if use_file_type else to_arrow(dtype)
 
 
 def _infer_text_types(
     reader: FileReader, names: Mapping[str, str], format: Format
 ) -> dict[str, pa.DataType]:
     inferences = {name: TypeInference() for name in names}
-    for piece in read_pieces(reader, list(names.values())) if names else ():
+    for batch in read_pieces(reader, list(names.values())) if names else ():
         for name, header in names.items():
-            decimal = piece.decimal or format.decimal
-            column = Column(reader.file.name, name, piece.first_row, format, decimal)
-            inferences[name].see(column, piece.columns[header])
+            decimal = batch.decimal or format.decimal
+            column = Column(reader.file.name, name, batch.first_row, format, decimal)
+            inferences[name].see(column, batch.columns[header])
     return {name: inference.type for name, inference in inferences.items()}
 
 
 def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str, pa.DataType]:
     types = {name: pa.null() for name in names}
-    for piece in read_pieces(reader, list(names.values())):
+    for batch in read_pieces(reader, list(names.values())):
         for name, header in names.items():
             try:
-                kind = pa.array(piece.columns[header]).type
-                schemas = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
+                arrow_type = pa.array(batch.columns[header]).type
+                schemas = [pa.schema([(name, types[name])]), pa.schema([(name, arrow_type)])]
                 types[name] = pa.unify_schemas(schemas, promote_options="permissive").field(0).type
             except OverflowError:
                 raise BadInput(
@@ -305,8 +321,10 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
     return types
 
 
-def _cast(column: Column, values: Any, field: pa.Field, needed: Mapping[str, DType]) -> pa.Array:
-    dtype = needed.get(field.name)
+def _cast(
+    column: Column, values: Any, field: pa.Field, required_types: Mapping[str, DType]
+) -> pa.Array:
+    dtype = required_types.get(field.name)
     if dtype is not None and field.type == to_arrow(dtype):
         return cast_column(column, values, dtype)
     if isinstance(values, list):

@@ -32,21 +32,23 @@ def check_files_are_current(
     ``scheme`` is the URL prefix for paths in ``storage``, such as ``s3://``.
     """
     for root in sorted(set(folders)):
-        delta, iceberg, hudi = (_list_file_names(storage, root / name) for name in METADATA_FOLDERS)
-        if not (delta or iceberg or hudi):
+        delta_files, iceberg_files, hudi_files = (
+            _list_file_names(storage, root / name) for name in METADATA_FOLDERS
+        )
+        if not (delta_files or iceberg_files or hudi_files):
             continue
         table_files, address = (
             [file for file in files if file.is_relative_to(root)],
             f"{scheme}{root}",
         )
-        if delta and _has_old_delta_files(storage, root, delta, table_files):
+        if delta_files and _has_old_delta_files(storage, root, delta_files, table_files):
             raise _stale_files_error(address, "a Delta", f"Delta({address!r})")
-        if newest := _newest_iceberg_metadata(iceberg):
-            metadata = f"{address}/metadata/{newest}"
+        if metadata_name := _newest_iceberg_metadata(iceberg_files):
+            metadata_path = f"{address}/metadata/{metadata_name}"
             names = {file.name for file in table_files if file.is_relative_to(root / "data")}
-            if names and not names <= _current_iceberg_files(metadata):
-                raise _stale_files_error(address, "an Iceberg", f"Iceberg({metadata!r})")
-        if "hoodie.properties" in hudi and table_files:
+            if names and not names <= _current_iceberg_files(metadata_path):
+                raise _stale_files_error(address, "an Iceberg", f"Iceberg({metadata_path!r})")
+        if "hoodie.properties" in hudi_files and table_files:
             raise _stale_files_error(address, "a Hudi", None)
 
 
@@ -69,22 +71,25 @@ def _list_file_names(storage: FileSystem, folder: PurePosixPath) -> list[str]:
 
 
 def _has_old_delta_files(
-    storage: FileSystem, root: PurePosixPath, log: Sequence[str], files: Sequence[PurePosixPath]
+    storage: FileSystem,
+    root: PurePosixPath,
+    log_files: Sequence[str],
+    files: Sequence[PurePosixPath],
 ) -> bool:
     """Checks for outdated files by replaying the log, since ``deltalake`` is optional.
 
     A file whose commit has expired from the log cannot be confirmed, and counts as old.
     """
     is_current: dict[PurePosixPath, bool] = {}
-    commits = list(filter(_DELTA_COMMIT.fullmatch, log))
+    commits = list(filter(_DELTA_COMMIT.fullmatch, log_files))
     try:
         for commit in commits:
             with storage.open_input_stream(str(root / "_delta_log" / commit)) as stream:
                 actions = [orjson.loads(line) for line in stream.read().splitlines() if line]
             for kind in ("remove", "add"):  # one commit may remove a file and add it again
                 for change in (action[kind] for action in actions if action.get(kind)):
-                    is_whole = kind == "add" and not change.get("deletionVector")
-                    is_current[root / unquote(change["path"])] = is_whole
+                    is_fully_live = kind == "add" and not change.get("deletionVector")
+                    is_current[root / unquote(change["path"])] = is_fully_live
     except (OSError, orjson.JSONDecodeError):
         return True
     has_all_commits = commits[:1] == [f"{0:020}.json"]
@@ -98,16 +103,16 @@ def _has_old_delta_files(
 
 def _newest_iceberg_metadata(names: Iterable[str]) -> str | None:
     matches = filter(None, map(_ICEBERG_VERSION.fullmatch, names))
-    by_version = {int(match[1]): match[0] for match in matches}
-    return by_version[max(by_version)] if by_version else None
+    names_by_version = {int(match[1]): match[0] for match in matches}
+    return names_by_version[max(names_by_version)] if names_by_version else None
 
 
-def _current_iceberg_files(metadata: str) -> set[str]:
+def _current_iceberg_files(metadata_path: str) -> set[str]:
     """Returns the names of the current data files that have no deleted rows."""
     from pyiceberg.table import StaticTable
 
     try:
-        tasks = StaticTable.from_metadata(metadata).scan().plan_files()
+        tasks = StaticTable.from_metadata(metadata_path).scan().plan_files()
         return {PurePosixPath(task.file.file_path).name for task in tasks if not task.delete_files}
     except (OSError, ValueError):  # a copy of a table still refers to the original's manifests
         return set()

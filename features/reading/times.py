@@ -63,64 +63,80 @@ _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
 """The range, in Unix seconds, within which a timestamp's unit can be inferred."""
 
 
-def times_from_text(column: Column, texts: pa.Array) -> pa.Array:
+def times_from_text(column: Column, strings: pa.Array) -> pa.Array:
     """Parses timestamps from ISO 8601, localized date or numeric strings."""
-    check_utc_offsets(column, texts)
-    if (instants := strict_cast(texts, UTC)) is not None:
+    check_utc_offsets(column, strings)
+    if (instants := strict_cast(strings, UTC)) is not None:
         return instants
-    normalized = clean_strings(texts)
-    if pc.all(pc.match_substring_regex(normalized, r"^-?\d{1,18}$")).as_py():
-        return times_from_numbers(column, pc.cast(normalized, pa.int64()))
-    numbers = pc.replace_substring(normalized, ",", ".") if column.decimal == "," else normalized
+    normalized_strings = clean_strings(strings)
+    if pc.all(pc.match_substring_regex(normalized_strings, r"^-?\d{1,18}$")).as_py():
+        return times_from_numbers(column, pc.cast(normalized_strings, pa.int64()))
+    numbers = (
+        pc.replace_substring(normalized_strings, ",", ".")
+        if column.decimal == ","
+        else normalized_strings
+    )
     if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
         return times_from_numbers(column, pc.cast(numbers, pa.float64()))
-    return _parse_by_parts(column, texts, pc.replace_substring_regex(normalized, *_ISO_BASIC))
+    return _parse_by_parts(
+        column, strings, pc.replace_substring_regex(normalized_strings, *_ISO_BASIC)
+    )
 
 
 def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts Unix timestamps. The unit comes from the format or is inferred from magnitude."""
-    non_null = numbers.drop_null().to_numpy(zero_copy_only=False)
-    if column.format.dates == SERIAL and len(non_null) and np.median(non_null) < _LAST_SERIAL:
+    valid_numbers = numbers.drop_null().to_numpy(zero_copy_only=False)
+    if (
+        column.format.dates == SERIAL
+        and len(valid_numbers)
+        and np.median(valid_numbers) < _LAST_SERIAL
+    ):
         return _from_serials(column, numbers)
-    if not column.format.unit and (local := parse_compact_times(column, numbers)) is not None:
-        return times_from_local(column, local)
-    unit = column.format.unit or _infer_unit(non_null)
-    if unit is None and (compact := _parse_compact(numbers)) is not None:
+    if not column.format.unit and (local_times := parse_compact_times(column, numbers)) is not None:
+        return times_from_local(column, local_times)
+    unit = column.format.unit or _infer_unit(valid_numbers)
+    if unit is None and (compact_times := _parse_compact(numbers)) is not None:
         if column.format.zone is None:
-            bad_row = pc.index(compact.is_valid(), True).as_py()
+            bad_row = pc.index(compact_times.is_valid(), True).as_py()
             raise column.ambiguity_error(
                 bad_row, f"{numbers[bad_row].as_py()} has no time zone", _ZONE_HINT
             )
-        return times_from_local(column, compact)
-    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_small_integers(non_null):
+        return times_from_local(column, compact_times)
+    if (
+        unit is None
+        and column.format.dates in (*ORDERS, MONTHS)
+        and _are_small_integers(valid_numbers)
+    ):
         return _from_digits(column, numbers, column.format.dates)
     if unit is None:
-        first_unit = _infer_unit(non_null[:1])
-        other = next(
-            n for n in non_null if first_unit is None or _infer_unit(np.array([n])) != first_unit
+        first_unit = _infer_unit(valid_numbers[:1])
+        outlier = next(
+            n
+            for n in valid_numbers
+            if first_unit is None or _infer_unit(np.array([n])) != first_unit
         )
-        bad_row = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
+        bad_row = pc.index(numbers, pa.scalar(outlier, numbers.type)).as_py()
         number = numbers[bad_row].as_py()
         raise column.ambiguity_error(
             bad_row, f"{number} is not a valid timestamp, or its unit is ambiguous", _UNIT_HINT
         )
     factor = 10**6 // UNITS[unit]
     limit = float(_MAX_MICROS // (factor or 1))
-    is_long = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
-    if (bad_row := pc.index(is_long, True).as_py()) >= 0:
+    is_too_large = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
+    if (bad_row := pc.index(is_too_large, True).as_py()) >= 0:
         hint = "Set a different unit with --times."
         raise column.bad_value(
             bad_row, numbers[bad_row].as_py(), f"is not a valid timestamp in unit {unit}", hint
         )
-    filled = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
-    if filled.dtype.kind == "f":
-        micros = np.round(filled * (factor or 1e-3)).astype(np.int64)
+    filled_numbers = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
+    if filled_numbers.dtype.kind == "f":
+        micros = np.round(filled_numbers * (factor or 1e-3)).astype(np.int64)
     else:
-        micros = filled * factor if factor else np.floor_divide(filled, 1_000)
+        micros = filled_numbers * factor if factor else np.floor_divide(filled_numbers, 1_000)
     # Any time until 2103 falls into these weeks if its unit is a thousand times too small.
-    is_early = (filled > 0) & (micros < _LATEST * 1_000)
-    what = f"column {column.name!r} may not use the unit {unit}: timestamps fall in early 1970"
-    column.remarks.add(what, int(is_early.sum()))
+    is_early = (filled_numbers > 0) & (micros < _LATEST * 1_000)
+    message = f"column {column.name!r} may not use the unit {unit}: timestamps fall in early 1970"
+    column.remarks.add(message, int(is_early.sum()))
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
 
 
@@ -131,19 +147,21 @@ def _are_small_integers(numbers: npt.NDArray[Any]) -> bool:
 
 def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     """Converts compact numeric dates, such as 950324, to timestamps."""
-    distinct = numbers.cast(pa.int64()).dictionary_encode()
-    dates = [date_of_digits(number, order) for number in distinct.dictionary.to_pylist()]
-    texts = pa.array(dates, pa.string()).take(distinct.indices)
-    if (local := strict_cast(texts, LOCAL)) is None:
-        bad_row = column.find_first_invalid(texts, lambda subset: pc.cast(subset, LOCAL))
+    encoded_numbers = numbers.cast(pa.int64()).dictionary_encode()
+    dates = [date_of_digits(number, order) for number in encoded_numbers.dictionary.to_pylist()]
+    strings = pa.array(dates, pa.string()).take(encoded_numbers.indices)
+    if (local_times := strict_cast(strings, LOCAL)) is None:
+        bad_row = column.find_first_invalid(strings, lambda subset: pc.cast(subset, LOCAL))
         hint = f"Check --dates {order}, or format dates as 2025-01-31."
         raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not a date", hint)
     if order != MONTHS:
-        what = (
+        message = (
             f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
         )
-        column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
-    return times_from_local(column, local)
+        column.remarks.add(
+            f"column {column.name!r} has {message}", pc.less(numbers, 10**6).true_count
+        )
+    return times_from_local(column, local_times)
 
 
 def _from_serials(column: Column, numbers: pa.Array) -> pa.Array:
@@ -167,24 +185,27 @@ def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
     """
     if not is_outside_calendar(times):
         return times
-    numbers, day = times.cast(pa.int64()), 86_400_000_000
+    numbers, day_us = times.cast(pa.int64()), 86_400_000_000
     in_range = pc.and_(
-        pc.greater(numbers, _MIN_TIMESTAMP_US - day), pc.less(numbers, _MAX_TIMESTAMP_US + day)
+        pc.greater(numbers, _MIN_TIMESTAMP_US - day_us),
+        pc.less(numbers, _MAX_TIMESTAMP_US + day_us),
     )
     if (bad_row := pc.index(in_range, False).as_py()) >= 0:
         raise column.row_error(bad_row, "timestamp out of range (years 1 to 9999)", _CALENDAR_HINT)
     is_clamped = pc.or_(pc.less(numbers, _MIN_TIMESTAMP_US), pc.greater(numbers, _MAX_TIMESTAMP_US))
-    what = "timestamps outside the years 1 to 9999; the nearest valid timestamp was used"
-    column.remarks.add(f"column {column.name!r} has {what}", pc.sum(is_clamped).as_py())
-    nearest = pc.if_else(pc.less(numbers, _MIN_TIMESTAMP_US), _MIN_TIMESTAMP_US, numbers)
-    return pc.if_else(pc.greater(numbers, _MAX_TIMESTAMP_US), _MAX_TIMESTAMP_US, nearest).cast(UTC)
+    message = "timestamps outside the years 1 to 9999; the nearest valid timestamp was used"
+    column.remarks.add(f"column {column.name!r} has {message}", pc.sum(is_clamped).as_py())
+    clamped_micros = pc.if_else(pc.less(numbers, _MIN_TIMESTAMP_US), _MIN_TIMESTAMP_US, numbers)
+    return pc.if_else(
+        pc.greater(numbers, _MAX_TIMESTAMP_US), _MAX_TIMESTAMP_US, clamped_micros
+    ).cast(UTC)
 
 
 def is_outside_calendar(times: pa.Array) -> bool:
     """Checks whether any time is outside the years 1 to 9999 that Python and Iceberg support."""
-    ends = pc.min_max(times.cast(pa.int64())).as_py()
-    return ends["min"] is not None and (
-        ends["min"] < _MIN_TIMESTAMP_US or ends["max"] > _MAX_TIMESTAMP_US
+    bounds = pc.min_max(times.cast(pa.int64())).as_py()
+    return bounds["min"] is not None and (
+        bounds["min"] < _MIN_TIMESTAMP_US or bounds["max"] > _MAX_TIMESTAMP_US
     )
 
 
@@ -194,35 +215,39 @@ def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
 
 
 def times_from_local(
-    column: Column, local: pa.Array, what: str = "times without a time zone"
+    column: Column, local_times: pa.Array, description: str = "times without a time zone"
 ) -> pa.Array:
     """Converts naive timestamps to UTC. Raises Unclear if no time zone is configured."""
     zone = column.format.zone
     if zone is None:
-        raise column.ambiguity_error(None, what, _ZONE_HINT)
-    naive = as_dtype(local.cast(pa.timestamp(local.type.unit, "UTC")), "time").cast(LOCAL)
+        raise column.ambiguity_error(None, description, _ZONE_HINT)
+    naive_times = as_dtype(
+        local_times.cast(pa.timestamp(local_times.type.unit, "UTC")), "time"
+    ).cast(LOCAL)
     if zone == "UTC":
-        return naive.cast(UTC)
-    times = pc.assume_timezone(naive, zone, ambiguous="earliest", nonexistent="latest")
-    later = pc.assume_timezone(naive, zone, ambiguous="latest", nonexistent="latest")
-    ambiguous = pc.sum(pc.not_equal(times, later)).as_py() or 0
-    skipped = pc.sum(pc.not_equal(pc.local_timestamp(times), naive)).as_py() or 0
+        return naive_times.cast(UTC)
+    times = pc.assume_timezone(naive_times, zone, ambiguous="earliest", nonexistent="latest")
+    later_times = pc.assume_timezone(naive_times, zone, ambiguous="latest", nonexistent="latest")
+    ambiguous_count = pc.sum(pc.not_equal(times, later_times)).as_py() or 0
+    nonexistent_count = pc.sum(pc.not_equal(pc.local_timestamp(times), naive_times)).as_py() or 0
     for reason, choice, rows in (
-        ("occurred twice, because clocks went back", "earlier", ambiguous),
-        ("never occurred, because clocks went forward", "next", skipped),
+        ("occurred twice, because clocks went back", "earlier", ambiguous_count),
+        ("never occurred, because clocks went forward", "next", nonexistent_count),
     ):
         prefix = f"column {column.name!r} has local times that {reason}"
         column.remarks.add(f"{prefix}; the {choice} time was used", rows)
-    is_far = pc.fill_null(pc.greater_equal(naive, _FAR_FUTURE), False)
-    if pc.any(is_far).as_py():
-        far = _localize_far_future(naive.filter(is_far), zone, is_far)
-        return pc.if_else(is_far, far, times.cast(UTC))
+    is_far_future = pc.fill_null(pc.greater_equal(naive_times, _FAR_FUTURE), False)
+    if pc.any(is_far_future).as_py():
+        far_future_times = _localize_far_future(
+            naive_times.filter(is_far_future), zone, is_far_future
+        )
+        return pc.if_else(is_far_future, far_future_times, times.cast(UTC))
     return times.cast(UTC)
 
 
-def _localize_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
+def _localize_far_future(naive_times: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
     """Converts local times after 2037, for which Arrow ignores daylight saving time."""
-    times = naive.dictionary_encode()
+    times = naive_times.dictionary_encode()
     tz = ZoneInfo(zone)
     offsets = pa.array(
         [tz.utcoffset(time) for time in times.dictionary.to_pylist()], pa.duration("us")
@@ -233,12 +258,12 @@ def _localize_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array
 
 def _parse_compact(numbers: pa.Array) -> pa.Array | None:
     """Parses numbers such as 20250301 or 20250301101500. Returns None unless all match."""
-    if (whole := strict_cast(numbers, pa.int64())) is None:
+    if (integers := strict_cast(numbers, pa.int64())) is None:
         return None
-    texts = pc.cast(whole, pa.string())
-    for form, plain in _COMPACT_PATTERNS:
-        if pc.all(pc.match_substring_regex(texts, form)).as_py():
-            return strict_cast(pc.replace_substring_regex(texts, form, plain), LOCAL)
+    strings = pc.cast(integers, pa.string())
+    for pattern, replacement in _COMPACT_PATTERNS:
+        if pc.all(pc.match_substring_regex(strings, pattern)).as_py():
+            return strict_cast(pc.replace_substring_regex(strings, pattern, replacement), LOCAL)
     return None
 
 
@@ -253,70 +278,82 @@ def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
     return None
 
 
-def _parse_by_parts(column: Column, texts: pa.Array, normalized: pa.Array) -> pa.Array:
-    """Parses ``normalized`` timestamp strings. Errors quote the original ``texts``."""
-    parts = _extract_parts(normalized, column.format.dates)
-    if parts["year"].null_count > normalized.null_count:
-        normalized = _normalize_dates(column, normalized, parts["year"].is_null())
-        parts = _extract_parts(normalized, column.format.dates)
-    local, zones = _build_local_times(column, texts, normalized, parts), parts["zone"]
-    aware = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
-    naive = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
-    if naive.null_count == len(naive):
-        return aware
+def _parse_by_parts(column: Column, strings: pa.Array, normalized_strings: pa.Array) -> pa.Array:
+    """Parses ``normalized_strings`` timestamp strings. Errors quote the original ``strings``."""
+    parts = _extract_parts(normalized_strings, column.format.dates)
+    if parts["year"].null_count > normalized_strings.null_count:
+        normalized_strings = _normalize_dates(column, normalized_strings, parts["year"].is_null())
+        parts = _extract_parts(normalized_strings, column.format.dates)
+    local_times, zones = (
+        _build_local_times(column, strings, normalized_strings, parts),
+        parts["zone"],
+    )
+    aware_times = _subtract_offsets(local_times, pc.if_else(pc.equal(zones, ""), None, zones)).cast(
+        UTC
+    )
+    naive_times = pc.if_else(pc.equal(zones, ""), local_times, pa.scalar(None, LOCAL))
+    if naive_times.null_count == len(naive_times):
+        return aware_times
     if column.format.zone is None:
-        bad_row = pc.index(naive.is_valid(), True).as_py()
+        bad_row = pc.index(naive_times.is_valid(), True).as_py()
         raise column.ambiguity_error(
-            bad_row, f"{texts[bad_row].as_py()!r} has no time zone", _ZONE_HINT
+            bad_row, f"{strings[bad_row].as_py()!r} has no time zone", _ZONE_HINT
         )
-    return pc.coalesce(times_from_local(column, naive), aware)
+    return pc.coalesce(times_from_local(column, naive_times), aware_times)
 
 
-def _normalize_dates(column: Column, texts: pa.Array, is_unparsed: pa.Array) -> pa.Array:
+def _normalize_dates(column: Column, strings: pa.Array, is_unparsed: pa.Array) -> pa.Array:
     """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
-    spellings: dict[str, str | None] = {}
-    short_years = 0
-    counts = texts.filter(is_unparsed).drop_null().value_counts()
+    replacements: dict[str, str | None] = {}
+    short_year_count = 0
+    counts = strings.filter(is_unparsed).drop_null().value_counts()
     for text, count in zip(*(part.to_pylist() for part in counts.flatten()), strict=True):
-        spellings[text], is_short = normalize_date(text, column.format.dates)
-        short_years += count * is_short
-        if spellings[text] == text:
+        replacements[text], has_short_year = normalize_date(text, column.format.dates)
+        short_year_count += count * has_short_year
+        if replacements[text] == text:
             break  # this value fails the column, so the rest don't matter
-    what = f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
-    column.remarks.add(f"column {column.name!r} has {what}", short_years)
-    return replace_values(texts, spellings)
+    message = (
+        f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
+    )
+    column.remarks.add(f"column {column.name!r} has {message}", short_year_count)
+    return replace_values(strings, replacements)
 
 
-def _extract_parts(texts: pa.Array, dates: str | None) -> Parts:
+def _extract_parts(strings: pa.Array, date_order: str | None) -> Parts:
     """Extracts the year, month, day and other fields. Non-matching strings yield nulls."""
-    parts = pc.extract_regex(texts, _FORMS[None])
-    by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
-    if dates is None or dates not in _FORMS:
-        return by_name
-    year_last = pc.extract_regex(texts, _FORMS[dates])
-    return {n: pc.coalesce(part, pc.struct_field(year_last, n)) for n, part in by_name.items()}
+    parts = pc.extract_regex(strings, _FORMS[None])
+    parts_by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
+    if date_order is None or date_order not in _FORMS:
+        return parts_by_name
+    year_last_parts = pc.extract_regex(strings, _FORMS[date_order])
+    return {
+        n: pc.coalesce(part, pc.struct_field(year_last_parts, n))
+        for n, part in parts_by_name.items()
+    }
 
 
 def _build_local_times(
-    column: Column, texts: pa.Array, normalized: pa.Array, parts: Parts
+    column: Column, strings: pa.Array, normalized_strings: pa.Array, parts: Parts
 ) -> pa.Array:
     """Builds naive timestamps from extracted date and time fields."""
 
-    def join_padded(separator: str, *texts: pa.Array) -> pa.Array:
-        return pc.binary_join_element_wise(*(pc.utf8_lpad(t, 2, "0") for t in texts), separator)
+    def join_padded(separator: str, *strings: pa.Array) -> pa.Array:
+        return pc.binary_join_element_wise(*(pc.utf8_lpad(t, 2, "0") for t in strings), separator)
 
     micros = pc.utf8_slice_codeunits(pc.utf8_rpad(parts["part"], 6, "0"), 0, 6)
     day = join_padded("-", parts["year"], parts["month"], parts["day"])
     clock = join_padded(":", _to_24_hour(parts), parts["minute"], parts["second"])
     iso_strings = join_padded("T", day, join_padded(".", clock, micros))
-    bad_row = pc.index(pc.and_(iso_strings.is_null(), normalized.is_valid()), True).as_py()
+    bad_row = pc.index(pc.and_(iso_strings.is_null(), normalized_strings.is_valid()), True).as_py()
     if bad_row < 0:
         try:
             return pc.cast(iso_strings, LOCAL)
         except pa.ArrowInvalid:
             bad_row = column.find_first_invalid(iso_strings, lambda subset: pc.cast(subset, LOCAL))
-    text = texts[bad_row].as_py()
-    if column.format.dates is None and (match := _YEAR_LAST.fullmatch(normalized[bad_row].as_py())):
+    text = strings[bad_row].as_py()
+    if column.format.dates is None and (
+        match := _YEAR_LAST.fullmatch(normalized_strings[bad_row].as_py())
+    ):
         if len(match["year"]) == 2:
             raise column.ambiguity_error(
                 bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT
@@ -327,23 +364,23 @@ def _build_local_times(
 
 def _to_24_hour(parts: Parts) -> pa.Array:
     """Converts the hour field to 24-hour format."""
-    half = pc.utf8_lower(parts["half"])
-    if not pc.any(pc.not_equal(half, "")).as_py():
+    am_pm = pc.utf8_lower(parts["half"])
+    if not pc.any(pc.not_equal(am_pm, "")).as_py():
         return parts["hour"]
     hours = pc.cast(pc.utf8_lpad(parts["hour"], 2, "0"), pa.int64())
     hours_24 = pc.add(
-        pc.if_else(pc.equal(hours, 12), 0, hours), pc.if_else(pc.equal(half, "p"), 12, 0)
+        pc.if_else(pc.equal(hours, 12), 0, hours), pc.if_else(pc.equal(am_pm, "p"), 12, 0)
     )
-    return pc.if_else(pc.equal(half, ""), parts["hour"], pc.cast(hours_24, pa.string()))
+    return pc.if_else(pc.equal(am_pm, ""), parts["hour"], pc.cast(hours_24, pa.string()))
 
 
-def _subtract_offsets(local: pa.Array, zones: pa.Array) -> pa.Array:
+def _subtract_offsets(local_times: pa.Array, zones: pa.Array) -> pa.Array:
     """Converts local timestamps to UTC using each row's offset. Rows without one become null."""
     names = zones.dictionary_encode()
     offsets = pa.array(
         [_parse_offset(zone.as_py()) for zone in names.dictionary], pa.duration("us")
     )
-    return pc.subtract(local, offsets.take(names.indices))
+    return pc.subtract(local_times, offsets.take(names.indices))
 
 
 def _parse_offset(zone: str) -> int:

@@ -26,25 +26,27 @@ _MIN_TERMS = 3
 """The minimum number of terms in a total. Fewer could match by chance."""
 
 
-def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
+def totals_remarks(file: str, batch: Piece) -> tuple[str, ...]:
     """Returns a warning if some rows in a batch look like totals."""
-    if piece.rows <= _MIN_TERMS or len(piece.columns) < 2:
+    if batch.rows <= _MIN_TERMS or len(batch.columns) < 2:
         return ()
-    columns = [_to_array(values) for values in piece.columns.values()]
-    numbers = [column for column in columns if kind_of(column.type) in _NUMBERS]
-    if not numbers:
+    columns = [_to_array(values) for values in batch.columns.values()]
+    number_columns = [column for column in columns if kind_of(column.type) in _NUMBERS]
+    if not number_columns:
         return ()
     rows = (
-        _find_total_rows(columns, numbers)
-        or _subtotals(columns, numbers)
+        _find_total_rows(columns, number_columns)
+        or _subtotals(columns, number_columns)
         or _find_margin_row(columns)
     )
     if not rows:
         return ()
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
     label = next((cell for cell in cells if cell in LABELS), "")
-    extra = [ExtraRow(f"row {piece.first_row + row}", TOTALS, label, is_kept=True) for row in rows]
-    return tuple(describe_extra_rows(file, extra))
+    total_rows = [
+        ExtraRow(f"row {batch.first_row + row}", TOTALS, label, is_kept=True) for row in rows
+    ]
+    return tuple(describe_extra_rows(file, total_rows))
 
 
 def _to_array(values: Any) -> pa.Array:
@@ -53,37 +55,37 @@ def _to_array(values: Any) -> pa.Array:
         try:
             values = pa.array(values)
         except (pa.ArrowException, OverflowError, UnicodeEncodeError):  # such as All among years
-            texts = [None if value is None else ascii(value).strip("'") for value in values]
-            return pa.array(texts, pa.string())
+            strings = [None if value is None else ascii(value).strip("'") for value in values]
+            return pa.array(strings, pa.string())
     if pa.types.is_dictionary(values.type):
         values = values.dictionary_decode()
-    is_small_text = kind_of(values.type) == "text" and values.nbytes < 1 << 31
-    return values.cast(pa.string()) if is_small_text else values
+    fits_string_type = kind_of(values.type) == "text" and values.nbytes < 1 << 31
+    return values.cast(pa.string()) if fits_string_type else values
 
 
-def _find_total_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
+def _find_total_rows(columns: Sequence[pa.Array], number_columns: Sequence[pa.Array]) -> list[int]:
     """Returns the index of the grand total row, followed by any subtotal rows.
 
     The grand total is the row with the most missing keys.
     """
-    gaps = [gap for gap in map(_missing_key_mask, columns) if gap.any()]
-    if not gaps:
+    missing_key_masks = [mask for mask in map(_missing_key_mask, columns) if mask.any()]
+    if not missing_key_masks:
         return []
-    counts = np.sum(gaps, axis=0)
+    counts = np.sum(missing_key_masks, axis=0)
     candidates = np.flatnonzero(counts == counts.max())
     for row in candidates.tolist() if len(candidates) <= _MAX_CANDIDATES else ():
-        is_summary = np.any([gap for gap in gaps if gap[row]], axis=0)
-        if any(_is_sum(column, row, ~is_summary) for column in numbers):
+        is_summary = np.any([mask for mask in missing_key_masks if mask[row]], axis=0)
+        if any(_is_sum(column, row, ~is_summary) for column in number_columns):
             return [row, *(other for other in np.flatnonzero(is_summary).tolist() if other != row)]
         # Real rows may lack a key, too.
-        if any(_is_sum(column, row, np.arange(len(counts)) != row) for column in numbers):
+        if any(_is_sum(column, row, np.arange(len(counts)) != row) for column in number_columns):
             return [row]
     return []
 
 
-def _subtotals(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
-    texts = [column for column in columns if column.type == pa.string()]
-    return [*subtotal_rows(texts, lambda: map(_to_floats, numbers))]
+def _subtotals(columns: Sequence[pa.Array], number_columns: Sequence[pa.Array]) -> list[int]:
+    string_columns = [column for column in columns if column.type == pa.string()]
+    return [*subtotal_rows(string_columns, lambda: map(_to_floats, number_columns))]
 
 
 def _to_floats(column: pa.Array) -> npt.NDArray[np.float64]:
@@ -92,10 +94,10 @@ def _to_floats(column: pa.Array) -> npt.NDArray[np.float64]:
 
 def _missing_key_mask(column: pa.Array) -> Mask:
     """Returns a mask of the values that are missing or are a label such as Total."""
-    gaps = column.is_null(nan_is_null=True)
+    is_missing = column.is_null(nan_is_null=True)
     if column.type == pa.string():
-        gaps = pc.or_(gaps, pc.is_in(column, pa.array(["", *LABELS])))
-    return np.asarray(gaps.to_numpy(zero_copy_only=False))
+        is_missing = pc.or_(is_missing, pc.is_in(column, pa.array(["", *LABELS])))
+    return np.asarray(is_missing.to_numpy(zero_copy_only=False))
 
 
 def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
@@ -113,9 +115,11 @@ def _find_margin_row(columns: Sequence[pa.Array]) -> list[int]:
     Only the label is checked. Margins are means by default, and cannot be recomputed from the other
     rows.
     """
-    texts = [column for column in columns if column.type == pa.string() and column[-1].as_py()]
-    is_margin = bool(texts) and all(
+    string_columns = [
+        column for column in columns if column.type == pa.string() and column[-1].as_py()
+    ]
+    is_margin = bool(string_columns) and all(
         column[-1].as_py() in LABELS and pc.equal(column, column[-1]).true_count == 1
-        for column in texts
+        for column in string_columns
     )
     return [len(columns[0]) - 1] if is_margin else []

@@ -16,14 +16,16 @@ _DATE_AND_NUMBER = rf"{_DATE} ?-\d\d(?::?\d\d)?"
 _HINT = "If the value is a time range, use only its start or end, as in 2025-07-01 17:00."
 
 
-def check_utc_offsets(column: Column, texts: pa.Array) -> None:
+def check_utc_offsets(column: Column, strings: pa.Array) -> None:
     """Raises BadColumn for an impossible UTC offset, and warns about suspicious offsets."""
-    if not _ends_with(texts, f"{_TIME_WITH_INVALID_OFFSET}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
+    if not _ends_with(
+        strings, f"{_TIME_WITH_INVALID_OFFSET}|{_RANGE}|{_DATE_AND_NUMBER}"
+    ).true_count:
         return
-    if (bad_row := pc.index(_ends_with(texts, _TIME_WITH_INVALID_OFFSET), True).as_py()) >= 0:
+    if (bad_row := pc.index(_ends_with(strings, _TIME_WITH_INVALID_OFFSET), True).as_py()) >= 0:
         reason = "has an invalid UTC offset"
-        raise column.bad_value(bad_row, texts[bad_row].as_py(), reason, _HINT)
-    start, end = pc.extract_regex(texts, rf"{_RANGE}\s*$").drop_null().flatten()
+        raise column.bad_value(bad_row, strings[bad_row].as_py(), reason, _HINT)
+    start, end = pc.extract_regex(strings, rf"{_RANGE}\s*$").drop_null().flatten()
     range_count = pc.less(pc.utf8_lpad(start, 5, "0"), end).true_count
     # With a real offset, most times of day are later than the offset is long.
     if range_count > len(start) / 2:
@@ -35,9 +37,9 @@ def check_utc_offsets(column: Column, texts: pa.Array) -> None:
     column.remarks.add(
         f"column {column.name!r} has dates followed by a number (2025-07-01-05). "
         "The number was read as a UTC offset, not as a time of day,",
-        _ends_with(texts, _DATE_AND_NUMBER).true_count,
+        _ends_with(strings, _DATE_AND_NUMBER).true_count,
     )
 
 
-def _ends_with(texts: pa.Array, pattern: str) -> pa.Array:
-    return pc.match_substring_regex(texts, rf"(?:{pattern})\s*$")
+def _ends_with(strings: pa.Array, pattern: str) -> pa.Array:
+    return pc.match_substring_regex(strings, rf"(?:{pattern})\s*$")

@@ -39,14 +39,18 @@ def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueCha
     if len(before.unique()) == len(after.unique()) == 1:
         return None  # such as the month or the region of a file
     for measure in measures:
-        runs = [
-            run if measure is _null_rate_change else _drop_missing(run) for run in (before, after)
+        samples = [
+            sample if measure is _null_rate_change else _drop_missing(sample)
+            for sample in (before, after)
         ]
-        if min(map(len, runs)) < _MIN_ROWS:
+        if min(map(len, samples)) < _MIN_ROWS:
             break
-        change = measure(*runs)
-        drift = max(measure(run[: len(run) // 2], run[len(run) // 2 :]).size for run in runs)
-        noise = np.sqrt(sum(1 / len(run) for run in runs))
+        change = measure(*samples)
+        drift = max(
+            measure(sample[: len(sample) // 2], sample[len(sample) // 2 :]).size
+            for sample in samples
+        )
+        noise = np.sqrt(sum(1 / len(sample) for sample in samples))
         # A steady trend moves twice as far between the runs as between their halves.
         if change.size > max(
             _MIN_CHANGE, _ABRUPT_FACTOR * noise, min(_ABRUPT_FACTOR * drift, drift + 0.6)
@@ -61,31 +65,44 @@ def _drop_missing(values: pa.Array) -> pa.Array:
 
 
 def _null_rate_change(before: pa.Array, after: pa.Array) -> ValueChange:
-    old, new = (1 - len(_drop_missing(run)) / len(run) for run in (before, after))
-    return ValueChange(abs(new - old), f"goes from {old:.0%} to {new:.0%} blank")
+    old_rate, new_rate = (
+        1 - len(_drop_missing(sample)) / len(sample) for sample in (before, after)
+    )
+    return ValueChange(
+        abs(new_rate - old_rate), f"goes from {old_rate:.0%} to {new_rate:.0%} blank"
+    )
 
 
 def _distribution_change(before: pa.Array, after: pa.Array) -> ValueChange:
     """Measures the Kolmogorov-Smirnov distance between two numeric samples."""
-    old, new = (np.sort(np.asarray(run, np.float64)) for run in (before, after))
-    points = np.concatenate([old, new])
-    low, high = (np.searchsorted(run, points, "right") / len(run) for run in (old, new))
-    means = [f"{pc.mean(run).as_py():,.4g}" for run in (before, after)]
+    old_values, new_values = (np.sort(np.asarray(sample, np.float64)) for sample in (before, after))
+    points = np.concatenate([old_values, new_values])
+    old_cdf, new_cdf = (
+        np.searchsorted(sample, points, "right") / len(sample)
+        for sample in (old_values, new_values)
+    )
+    means = [f"{pc.mean(sample).as_py():,.4g}" for sample in (before, after)]
     return ValueChange(
-        float(np.abs(low - high).max()), f"jumps from a mean of {' to '.join(means)}"
+        float(np.abs(old_cdf - new_cdf).max()), f"jumps from a mean of {' to '.join(means)}"
     )
 
 
 def _new_values(before: pa.Array, after: pa.Array) -> ValueChange:
-    new = after.filter(pc.invert(pc.is_in(after, before)))
-    examples = ", ".join(map(repr, new.unique()[:3].to_pylist()))
-    return ValueChange(len(new) / len(after), f"has new values such as {examples}")
+    new_values = after.filter(pc.invert(pc.is_in(after, before)))
+    examples = ", ".join(map(repr, new_values.unique()[:3].to_pylist()))
+    return ValueChange(len(new_values) / len(after), f"has new values such as {examples}")
 
 
 def _frequency_change(before: pa.Array, after: pa.Array) -> ValueChange:
-    encoded = pa.concat_arrays([before, after]).dictionary_encode()
-    runs = np.split(np.asarray(encoded.indices), [len(before)])
-    old, new = (np.bincount(run, minlength=len(encoded.dictionary)) / len(run) for run in runs)
-    top = int(np.abs(new - old).argmax())
-    text = f"goes from {old[top]:.0%} to {new[top]:.0%} {encoded.dictionary[top].as_py()!r}"
-    return ValueChange(float(abs(new[top] - old[top])), text)
+    categories = pa.concat_arrays([before, after]).dictionary_encode()
+    samples = np.split(np.asarray(categories.indices), [len(before)])
+    old_rates, new_rates = (
+        np.bincount(sample, minlength=len(categories.dictionary)) / len(sample)
+        for sample in samples
+    )
+    top_index = int(np.abs(new_rates - old_rates).argmax())
+    text = (
+        f"goes from {old_rates[top_index]:.0%} to {new_rates[top_index]:.0%} "
+        f"{categories.dictionary[top_index].as_py()!r}"
+    )
+    return ValueChange(float(abs(new_rates[top_index] - old_rates[top_index])), text)

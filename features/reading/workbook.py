@@ -45,13 +45,13 @@ class SheetRows(TextTableReader):
             csv.writer(text).writerow(" ".join(cell.splitlines()) for cell in row)
         layout = detect_layout(text.getvalue(), columns, decimal)
         types = {normalize_name(name): dtype for name, dtype in columns.items()}
-        texts = {
+        string_columns = {
             i
             for i, name in enumerate(layout.names)
             if types.get(normalize_name(name), "str") == "str"
         }
         masks = {
-            row: {column: mask for column, mask in cells.items() if column in texts}
+            row: {column: mask for column, mask in cells.items() if column in string_columns}
             for row, cells in read_masks(file.path, sheet).items()
         }
         return cls(file, layout.names, layout.names, layout=layout, sheet=sheet, masks=masks)
@@ -65,12 +65,12 @@ class SheetRows(TextTableReader):
             pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
             for p in indices
         ]
-        piece = self.piece(names, columns)
+        batch = self.piece(names, columns)
         read_indices = {self.names.index(name) for name in names}
         remarks = [*self._check_lost_cells(read_indices), *self._merged_cell_remarks(read_indices)]
         for index in sorted(read_indices):
             remarks += swapped_date_remarks(self.file.name, self.names[index], columns[index])
-        yield replace(piece, remarks=(*piece.remarks, *remarks))
+        yield replace(batch, remarks=(*batch.remarks, *remarks))
 
     def _check_lost_cells(self, columns: Set[int]) -> list[str]:
         """Returns a warning about error cells. Raises BadInput for an uncalculated formula."""
@@ -92,12 +92,12 @@ class SheetRows(TextTableReader):
         """Yields a warning for each given column with a merged cell that spans several rows."""
         with _open_workbook(self.file) as book:
             ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
-        merged = {
+        merged_columns = {
             column
             for (top, column), (bottom, _) in ranges
             if bottom > top >= self.layout.lines and column in columns
         }
-        for column in sorted(merged):
+        for column in sorted(merged_columns):
             yield (
                 f"{self.file.name}: column {self.names[column]} has merged cells, so all but their "
                 "first row are read as null. Unmerge the cells and fill in each row"
@@ -113,26 +113,26 @@ def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
         if sheet_name is not None:
             hint = did_you_mean(sheet_name, names, "sheets")
             raise BadInput(f"{file.name} has no sheet {sheet_name!r}", hint)
-        non_empty = [name for name in names if book.get_sheet_by_name(name).height]
-    if len(non_empty) != 1:
-        sheet_list = ", ".join(non_empty) or "none"
+        non_empty_sheets = [name for name in names if book.get_sheet_by_name(name).height]
+    if len(non_empty_sheets) != 1:
+        sheet_list = ", ".join(non_empty_sheets) or "none"
         raise BadInput(
-            f"{file.name} has {len(non_empty)} non-empty sheets: {sheet_list}",
-            f"Choose one with --sheet {non_empty[0]!r}." if non_empty else "",
+            f"{file.name} has {len(non_empty_sheets)} non-empty sheets: {sheet_list}",
+            f"Choose one with --sheet {non_empty_sheets[0]!r}." if non_empty_sheets else "",
         )
-    return non_empty[0]
+    return non_empty_sheets[0]
 
 
 def _read_rows(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
     """Yields a sheet's rows as equal-length lists of strings."""
     with _open_workbook(file) as book:
         rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
-        for number, row in enumerate(rows):
-            texts = [_format_cell(value, decimal) for value in row]
-            for column, mask in masks.get(number, {}).items():
-                if texts[column].isdigit():
-                    texts[column] = apply_mask(texts[column], mask)
-            yield texts
+        for row_index, row in enumerate(rows):
+            cells = [_format_cell(value, decimal) for value in row]
+            for column, mask in masks.get(row_index, {}).items():
+                if cells[column].isdigit():
+                    cells[column] = apply_mask(cells[column], mask)
+            yield cells
 
 
 @contextmanager
@@ -150,6 +150,6 @@ def _format_cell(value: Any, decimal: str) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):
-        is_whole = value.is_integer() and abs(value) < 2**53
-        return str(int(value)) if is_whole else str(value).replace(".", decimal)
+        is_exact_integer = value.is_integer() and abs(value) < 2**53
+        return str(int(value)) if is_exact_integer else str(value).replace(".", decimal)
     return value.isoformat() if isinstance(value, (datetime, date)) else str(value)

@@ -14,34 +14,35 @@ _MIN_FRACTION = 0.9
 """The fraction of cells that must fit the pattern, since some may be edited by hand."""
 
 
-def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]:
+def swapped_date_remarks(file: str, name: str, strings: pa.Array) -> Iterator[str]:
     """Yields a warning if a spreadsheet appears to have swapped days and months.
 
     The symptom is that ambiguous dates are stored as date cells while the rest remain text.
     """
-    is_text = pc.match_substring_regex(texts, _TEXT)
+    is_text = pc.match_substring_regex(strings, _TEXT)
     if not is_text.true_count:
         return
-    unconverted, converted = (
-        _extract_day_and_month(texts, _TEXT),
-        _extract_day_and_month(texts, _DATE_CELL),
+    text_dates, date_cells = (
+        _extract_day_and_month(strings, _TEXT),
+        _extract_day_and_month(strings, _DATE_CELL),
     )
-    unambiguous = sum(max(parts) > _MONTHS for parts in unconverted)
-    ambiguous = [parts for parts in converted if max(parts) <= _MONTHS]
+    unambiguous_count = sum(max(parts) > _MONTHS for parts in text_dates)
+    ambiguous_dates = [parts for parts in date_cells if max(parts) <= _MONTHS]
     if (
-        unambiguous >= _MIN_FRACTION * len(unconverted)
-        and len(ambiguous) >= _MIN_FRACTION * len(converted)
-        and any(month != day for month, day in ambiguous)
+        unambiguous_count >= _MIN_FRACTION * len(text_dates)
+        and len(ambiguous_dates) >= _MIN_FRACTION * len(date_cells)
+        and any(month != day for month, day in ambiguous_dates)
     ):
         yield (
-            f"{file}: day and month of {name} may be swapped in {len(ambiguous):,} of its rows. "
-            f"Dates with a day above 12, such as {texts.filter(is_text)[0].as_py()!r}, are stored "
+            f"{file}: day and month of {name} may be swapped in {len(ambiguous_dates):,} of its "
+            "rows. Dates with a day above 12, "
+            f"such as {strings.filter(is_text)[0].as_py()!r}, are stored "
             "as text, which suggests that the spreadsheet assumed the wrong date order. Use the "
             "original export, or reimport it with the correct date order"
         )
 
 
-def _extract_day_and_month(texts: pa.Array, pattern: str) -> list[tuple[int, int]]:
+def _extract_day_and_month(strings: pa.Array, pattern: str) -> list[tuple[int, int]]:
     """Returns the day and month of each matching string, in their written order."""
-    matches = pc.extract_regex(texts, pattern).drop_null().to_pylist()
+    matches = pc.extract_regex(strings, pattern).drop_null().to_pylist()
     return [(int(match["first"]), int(match["second"])) for match in matches]

@@ -32,33 +32,33 @@ def read_masks(path: Path, sheet: str) -> Masks:
 
     Calamine does not expose number formats. Only .xlsx and .xlsm files are checked.
     """
-    by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
+    masks_by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
     if path.suffix.lower() in _XML_SUFFIXES:
         try:
             with ZipFile(path) as book:
                 masks = _masks_by_style(book)
                 for row, column, style in _styled_numbers(book, sheet) if masks else ():
                     if style in masks:
-                        by_cell[row][column] = masks[style]
+                        masks_by_cell[row][column] = masks[style]
         except _CORRUPTION_ERRORS:
             return {}
-    return by_cell
+    return masks_by_cell
 
 
 def apply_mask(digits: str, mask: Mask) -> str:
     """Formats an integer as Excel displays it."""
     template, width = mask
     digits = digits.zfill(width)
-    first = len(digits) - width + 1
-    return template.format(digits[:first], *digits[first:])
+    leading_length = len(digits) - width + 1
+    return template.format(digits[:leading_length], *digits[leading_length:])
 
 
 def _parse_mask(code: str) -> Mask | None:
     """Parses a code format such as 00000 or "C-"0000. Returns None for other number formats."""
-    positive = code.partition(";")[0]
-    tokens = _TOKEN.findall(positive)
+    positive_section = code.partition(";")[0]
+    tokens = _TOKEN.findall(positive_section)
     width = tokens.count("0")
-    if "".join(tokens) != positive or width < 2:
+    if "".join(tokens) != positive_section or width < 2:
         return None
     return "".join("{}" if token == "0" else _literal(token) for token in tokens), width
 
@@ -77,8 +77,8 @@ def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
         for element in styles.iterfind(f"{_MAIN_NS}numFmts/{_MAIN_NS}numFmt")
     }
     formats = enumerate(styles.iterfind(f"{_MAIN_NS}cellXfs/{_MAIN_NS}xf"))
-    masks = ((number, codes.get(element.get("numFmtId"))) for number, element in formats)
-    return {number: mask for number, mask in masks if mask}
+    masks = ((style_index, codes.get(element.get("numFmtId"))) for style_index, element in formats)
+    return {style_index: mask for style_index, mask in masks if mask}
 
 
 def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
@@ -89,8 +89,8 @@ def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]
 
 
 def _iter_cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
-    with book.open(_sheet_path(book, sheet)) as part:
-        for _, element in ElementTree.iterparse(part):
+    with book.open(_sheet_path(book, sheet)) as sheet_file:
+        for _, element in ElementTree.iterparse(sheet_file):
             if element.tag == f"{_MAIN_NS}c":
                 yield element
             elif element.tag == f"{_MAIN_NS}row":
@@ -110,9 +110,18 @@ def _position(cell: ElementTree.Element) -> tuple[int, int]:
 def _sheet_path(book: ZipFile, sheet: str) -> str:
     """Returns the path of a sheet's XML file within the archive."""
     sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN_NS}sheet")
-    link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
-    links = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
-    target = next((each.get("Target", "") for each in links if each.get("Id") == link), "")
+    relationship_id = next(
+        (element.get(_LINK) for element in sheets if element.get("name") == sheet), None
+    )
+    relationships = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
+    target = next(
+        (
+            element.get("Target", "")
+            for element in relationships
+            if element.get("Id") == relationship_id
+        ),
+        "",
+    )
     return target.lstrip("/") if target.startswith("/") else f"xl/{target}"
 
 
@@ -143,9 +152,9 @@ def lost_cells(path: Path, sheet: str) -> list[LostCell]:
 
 def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
     """Scans for formulas or errors, so that most sheets don't need XML parsing."""
-    with book.open(_sheet_path(book, sheet)) as part:
+    with book.open(_sheet_path(book, sheet)) as sheet_file:
         tail = b""
-        while block := part.read(1 << 20):
+        while block := sheet_file.read(1 << 20):
             if _FORMULA_OR_ERROR.search(tail + block):
                 return True
             tail = block[-8:]
@@ -153,20 +162,22 @@ def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
 
 
 def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
-    lost: list[LostCell] = []
-    zeros: list[LostCell] = []
+    unreadable_cells: list[LostCell] = []
+    zero_formulas: list[LostCell] = []
     has_results = False
     for cell in _iter_cells(book, sheet):
         value, is_formula = cell.findtext(f"{_MAIN_NS}v"), cell.find(f"{_MAIN_NS}f") is not None
         kind = cell.get("t", "n")
         if kind == "e":
-            lost.append(LostCell(cell.get("r", ""), *_position(cell), value or "an error"))
+            unreadable_cells.append(
+                LostCell(cell.get("r", ""), *_position(cell), value or "an error")
+            )
         elif is_formula and kind == "n" and value in (None, "", "0"):
             formula = LostCell(cell.get("r", ""), *_position(cell), None)
-            (zeros if value else lost).append(formula)
+            (zero_formulas if value else unreadable_cells).append(formula)
         elif is_formula:
             has_results = True
     # XlsxWriter stores 0 for every formula, and asks Excel to calculate them on opening.
     settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find(f"{_MAIN_NS}calcPr")
     is_deferred = settings is not None and settings.get("fullCalcOnLoad") in ("1", "true")
-    return lost + zeros if is_deferred and not has_results else lost
+    return unreadable_cells + zero_formulas if is_deferred and not has_results else unreadable_cells

@@ -47,8 +47,8 @@ class Answer:
     width: int = 0
 
     def __post_init__(self) -> None:
-        expected = {EMBEDDING: self.width > 0, **dict.fromkeys(SINGLE, not self.names)}
-        if self.kind not in KINDS or not expected.get(self.kind, len(self.names) > 0):
+        is_valid_by_kind = {EMBEDDING: self.width > 0, **dict.fromkeys(SINGLE, not self.names)}
+        if self.kind not in KINDS or not is_valid_by_kind.get(self.kind, len(self.names) > 0):
             raise DamagedData(f"invalid model output: kind {self.kind!r} with names {self.names}")
 
     @property
@@ -62,8 +62,8 @@ class Answer:
 
     def check(self, scores: Floats) -> None:
         """Raises DamagedData if the scores should be probabilities but are not."""
-        invalid = self._first_invalid(scores)
-        if invalid is None:
+        invalid_score = self._first_invalid(scores)
+        if invalid_score is None:
             if problem := self._normalization_error(scores):
                 raise DamagedData(
                     f"the model returned {problem}",
@@ -78,15 +78,17 @@ class Answer:
             hint = (
                 "If these are logits, add a softmax to the model, so that it returns probabilities."
             )
-        if math.isnan(invalid):
+        if math.isnan(invalid_score):
             hint = "Make the model handle missing and extreme values, e.g. by imputing them."
-        raise DamagedData(f"the model returned {invalid:.4g}, which is not a probability", hint)
+        raise DamagedData(
+            f"the model returned {invalid_score:.4g}, which is not a probability", hint
+        )
 
     def validation_error(self, scores: Floats) -> str:
         """Returns an error message if the scores are invalid probabilities, or "" otherwise."""
-        invalid = self._first_invalid(scores)
-        if invalid is not None:
-            return f"predict returned {invalid:.4g}, not a probability"
+        invalid_score = self._first_invalid(scores)
+        if invalid_score is not None:
+            return f"predict returned {invalid_score:.4g}, not a probability"
         problem = self._normalization_error(scores)
         return problem and f"predict returned {problem}"
 
@@ -119,9 +121,9 @@ class Answer:
         """
         if self.kind != "quantiles" or self.is_single:
             return scores
-        ordered = np.sort(scores, axis=1)
-        ordered[np.isnan(ordered[:, -1])] = np.nan
-        return np.take(ordered, self._ranks(), axis=1)
+        sorted_scores = np.sort(scores, axis=1)
+        sorted_scores[np.isnan(sorted_scores[:, -1])] = np.nan
+        return np.take(sorted_scores, self._ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
         """Maps an index in the sorted quantiles back to the model's output index."""
@@ -173,12 +175,12 @@ class Answer:
         """Converts scores to a prediction column of type ``arrow``."""
         if self.is_single:
             return pa.array(scores)
-        rows, parts = scores.shape
-        offsets = pa.array(np.arange(0, rows * parts + 1, parts, dtype=np.int32))
+        row_count, width = scores.shape
+        offsets = pa.array(np.arange(0, row_count * width + 1, width, dtype=np.int32))
         numbers = pa.array(np.ascontiguousarray(scores).ravel())
         if not self.names:
             return pa.ListArray.from_arrays(offsets, numbers)
-        names = pa.array(self.names).take(pa.array(np.tile(np.arange(parts), rows)))
+        names = pa.array(self.names).take(pa.array(np.tile(np.arange(width), row_count)))
         return pa.MapArray.from_arrays(offsets, names, numbers)
 
     def scores(self, column: pa.ChunkedArray) -> Floats:

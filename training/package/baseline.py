@@ -112,14 +112,14 @@ def _parse_bins(data: Mapping[str, Any]) -> Bins:
 def bins_of(values: npt.ArrayLike) -> Bins:
     """Builds a numeric histogram with range limits and at most ten non-empty bins."""
     array = np.asarray(values, dtype=np.float64)
-    non_null = array[~np.isnan(array)]
-    inliers = _drop_outliers(np.sort(non_null[np.isfinite(non_null)]))
+    valid_values = array[~np.isnan(array)]
+    inliers = _drop_outliers(np.sort(valid_values[np.isfinite(valid_values)]))
     edges = _compute_edges(inliers) if inliers.size else np.empty(0)
-    counts = np.bincount(np.searchsorted(edges, non_null), minlength=len(edges) + 1)
-    bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(non_null))
+    counts = np.bincount(np.searchsorted(edges, valid_values), minlength=len(edges) + 1)
+    bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(valid_values))
     if not inliers.size:
         return bins
-    return replace(bins, limits=_compute_limits(inliers), outside=len(non_null) - len(inliers))
+    return replace(bins, limits=_compute_limits(inliers), outside=len(valid_values) - len(inliers))
 
 
 def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
@@ -129,9 +129,9 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     many to expect in later rows. With ``is_float``, new values can also fall between adjacent
     integers.
     """
-    non_null = values[~np.isnan(values)]
-    codes, first_indexes, counts = np.unique(non_null, return_index=True, return_counts=True)
-    is_low_cardinality = len(codes) <= min(_MAX_CODES, len(non_null) / _ROWS_PER_CODE)
+    valid_values = values[~np.isnan(values)]
+    codes, first_indexes, counts = np.unique(valid_values, return_index=True, return_counts=True)
+    is_low_cardinality = len(codes) <= min(_MAX_CODES, len(valid_values) / _ROWS_PER_CODE)
     if (
         bins.limits is None
         or not is_low_cardinality
@@ -143,12 +143,14 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
     if is_dense and not (is_float and len(codes) > 1):
         return bins  # the limits already exclude every other integer
-    cutoff = len(non_null) * 3 // 4
-    new_fraction = counts[first_indexes >= cutoff].sum() / (len(non_null) - cutoff)
+    cutoff = len(valid_values) * 3 // 4
+    new_fraction = counts[first_indexes >= cutoff].sum() / (len(valid_values) - cutoff)
     if new_fraction > _MAX_NEW_CODE_RATE:
         return bins
-    expected = max(round(new_fraction * len(non_null)), int(counts[counts <= 2].sum()))
-    return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
+    expected_new_count = max(
+        round(new_fraction * len(valid_values)), int(counts[counts <= 2].sum())
+    )
+    return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected_new_count))
 
 
 def _drop_outliers(sorted_values: Floats) -> Floats:
@@ -176,48 +178,52 @@ def _compute_edges(values: Floats) -> Floats:
     Without this, a skewed column, such as one that is mostly zero, would collapse into a single
     bin.
     """
-    distinct, counts = np.unique(values, return_counts=True)
+    distinct_values, counts = np.unique(values, return_counts=True)
     deciles = np.quantile(values, _DECILES, method="inverted_cdf")
-    edges = set(deciles[deciles < distinct[-1]].tolist())
-    frequent = np.flatnonzero(counts * (len(_DECILES) + 1) > len(values))
-    for below in distinct[frequent[frequent > 0] - 1].tolist():  # separates it from smaller ones
+    edges = set(deciles[deciles < distinct_values[-1]].tolist())
+    frequent_indexes = np.flatnonzero(counts * (len(_DECILES) + 1) > len(values))
+    for previous_value in distinct_values[
+        frequent_indexes[frequent_indexes > 0] - 1
+    ].tolist():  # separates it from smaller ones
         if len(edges) < len(_DECILES):
-            edges.add(below)
-    others = values[~np.isin(values, distinct[frequent])]
-    parts = min(len(_DECILES) - len(edges) + 1, len(others) // _MIN_BIN_SIZE)
-    if parts > 1:
-        extra_edges = np.quantile(others, np.arange(1, parts) / parts, method="inverted_cdf")
-        edges.update(extra_edges[extra_edges < distinct[-1]].tolist())
+            edges.add(previous_value)
+    infrequent_values = values[~np.isin(values, distinct_values[frequent_indexes])]
+    bin_count = min(len(_DECILES) - len(edges) + 1, len(infrequent_values) // _MIN_BIN_SIZE)
+    if bin_count > 1:
+        extra_edges = np.quantile(
+            infrequent_values, np.arange(1, bin_count) / bin_count, method="inverted_cdf"
+        )
+        edges.update(extra_edges[extra_edges < distinct_values[-1]].tolist())
     return np.array(sorted(edges), np.float64)
 
 
 def _compute_limits(sorted_values: Floats) -> Limits:
     """Returns the padded value range. The padding does not extend across zero."""
     low, median, high = sorted_values[[0, len(sorted_values) // 2, -1]].tolist()
-    rounding = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
-    below = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
-    above = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
-    lower = min(low - max(below, rounding), math.nextafter(low, -math.inf))
-    return max(lower, -_MAX_FLOAT64), min(high + max(above, rounding), _MAX_FLOAT64)
+    tolerance = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
+    lower_margin = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
+    upper_margin = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
+    lower_limit = min(low - max(lower_margin, tolerance), math.nextafter(low, -math.inf))
+    return max(lower_limit, -_MAX_FLOAT64), min(high + max(upper_margin, tolerance), _MAX_FLOAT64)
 
 
 def text_bins(
-    texts: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
+    strings: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
 ) -> Bins:
     """Builds a histogram of strings. Unknown strings count as out of range, not as missing."""
-    known_categories, codes = _known_categories(categories), text_codes(texts, categories)
+    known_categories, codes = _known_categories(categories), text_codes(strings, categories)
     bins = category_bins(np.minimum(codes, len(known_categories)))
     if edges is not None:
         counts = np.bincount(np.searchsorted(edges, codes[~np.isnan(codes)]), None, len(edges) + 1)
         bins = replace(bins, edges=edges, counts=tuple(counts.tolist()))
-    frequencies = pc.value_counts(texts.drop_null())
+    frequencies = pc.value_counts(strings.drop_null())
     rows = np.asarray(frequencies.field("counts"))
     is_known = np.asarray(
-        pc.is_in(frequencies.field("values"), pa.array(known_categories, texts.type))
+        pc.is_in(frequencies.field("values"), pa.array(known_categories, strings.type))
     )
     # Leave-one-out, as in the Good-Turing estimate: without one of its rows, a text that barely
     # made it into the categories would be unknown. New rows have that many more unknown texts.
-    cutoff = min(rows[~is_known].max(initial=1), rows[is_known].min(initial=len(texts)))
+    cutoff = min(rows[~is_known].max(initial=1), rows[is_known].min(initial=len(strings)))
     unseen_count = int(rows[~is_known | (rows <= cutoff + 1)].sum())
     limits, max_unknown_count = (
         (-0.5, len(known_categories) - 0.5),
@@ -228,14 +234,16 @@ def text_bins(
     )
 
 
-def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
+def text_codes(strings: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
     """Returns each string's category index; unknown strings get distinct, higher indexes."""
-    known_categories, distinct = (
-        pa.array(_known_categories(categories), texts.type),
-        pc.unique(texts).drop_null(),
+    known_categories, distinct_strings = (
+        pa.array(_known_categories(categories), strings.type),
+        pc.unique(strings).drop_null(),
     )
-    unknown = distinct.filter(pc.invert(pc.is_in(distinct, known_categories)))
-    return as_floats(pc.index_in(texts, pa.concat_arrays([known_categories, unknown])))
+    unknown_strings = distinct_strings.filter(
+        pc.invert(pc.is_in(distinct_strings, known_categories))
+    )
+    return as_floats(pc.index_in(strings, pa.concat_arrays([known_categories, unknown_strings])))
 
 
 def _known_categories(categories: tuple[str, ...]) -> tuple[str, ...]:
@@ -257,9 +265,9 @@ def category_bins(codes: Floats) -> Bins:
     More frequent categories have lower codes. Bins for rare categories would only raise the drift
     threshold, which grows with the number of bins.
     """
-    non_null = codes[~np.isnan(codes)]
-    rows = np.bincount(non_null.astype(np.int64))
-    frequent = (rows >= max(_MIN_BIN_FRACTION * non_null.size, _MIN_BIN_SIZE)).sum()
-    edges = np.arange(min(frequent, len(rows) - 1), dtype=np.float64)
-    counts = np.bincount(np.searchsorted(edges, non_null), minlength=len(edges) + 1)
-    return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(non_null))
+    valid_codes = codes[~np.isnan(codes)]
+    rows = np.bincount(valid_codes.astype(np.int64))
+    frequent_count = (rows >= max(_MIN_BIN_FRACTION * valid_codes.size, _MIN_BIN_SIZE)).sum()
+    edges = np.arange(min(frequent_count, len(rows) - 1), dtype=np.float64)
+    counts = np.bincount(np.searchsorted(edges, valid_codes), minlength=len(edges) + 1)
+    return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(valid_codes))

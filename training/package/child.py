@@ -83,28 +83,30 @@ def with_retries(operation: Callable[[], T]) -> T:
 
 def answer_parent() -> None:
     """Runs the function named in argv under resource limits (the child's entry point)."""
-    memory, seconds, function, *arguments = sys.argv[1:]
-    _set_limits(int(memory), int(seconds))
+    memory_bytes, cpu_seconds, function, *arguments = sys.argv[1:]
+    _set_limits(int(memory_bytes), int(cpu_seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds
     module, _, name = function.partition(":")
-    with os.fdopen(os.dup(1), "wb") as parent:
+    with os.fdopen(os.dup(1), "wb") as parent_pipe:
         os.dup2(2, 1)  # keeps library output out of the result
         try:
-            parent.write(getattr(import_module(module), name)(*arguments))
+            parent_pipe.write(getattr(import_module(module), name)(*arguments))
         except Exception as error:
-            what, hint = reason(error), install_hint(error)
-            parent.write(ChildFailure.of(error, default_what=what, default_hint=hint).encode())
+            message, hint = reason(error), install_hint(error)
+            parent_pipe.write(
+                ChildFailure.of(error, default_what=message, default_hint=hint).encode()
+            )
             sys.exit(_FAILURE_STATUS)
 
 
-def _set_limits(memory: int, seconds: int) -> None:
+def _set_limits(memory_bytes: int, cpu_seconds: int) -> None:
     import resource
 
     for kind, limit in (
-        (resource.RLIMIT_DATA, memory),
-        (resource.RLIMIT_CPU, seconds),
+        (resource.RLIMIT_DATA, memory_bytes),
+        (resource.RLIMIT_CPU, cpu_seconds),
         (resource.RLIMIT_CORE, 0),
     ):
-        hard = resource.getrlimit(kind)[1]
-        bound = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
-        resource.setrlimit(kind, (bound, hard))
+        hard_limit = resource.getrlimit(kind)[1]
+        effective_limit = limit if hard_limit == resource.RLIM_INFINITY else min(limit, hard_limit)
+        resource.setrlimit(kind, (effective_limit, hard_limit))

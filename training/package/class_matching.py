@@ -84,9 +84,11 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
         return _confirm_positive(match, scores, labels)
     if not match.is_assumed:
         return ""
-    present = [index for index in range(len(answer.names)) if (labels == index).any()]
-    means = np.array([scores[labels == index][:, present].mean(axis=0) for index in present])
-    diagonal = np.diag(means) if present else np.zeros(0)
+    present_classes = [index for index in range(len(answer.names)) if (labels == index).any()]
+    means = np.array(
+        [scores[labels == index][:, present_classes].mean(axis=0) for index in present_classes]
+    )
+    diagonal = np.diag(means) if present_classes else np.zeros(0)
     if (
         means + means.T > diagonal[:, None] + diagonal
     ).any():  # swapping two classes would fit better
@@ -103,8 +105,12 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
 
 def is_reversed(scores: Floats, labels: Floats) -> bool:
     """Returns whether positive rows score lower than negative rows on average."""
-    positive, negative = scores[labels == 1], scores[labels == 0]
-    return bool(positive.size and negative.size and positive.mean() < negative.mean())
+    positive_scores, negative_scores = scores[labels == 1], scores[labels == 0]
+    return bool(
+        positive_scores.size
+        and negative_scores.size
+        and positive_scores.mean() < negative_scores.mean()
+    )
 
 
 def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
@@ -131,14 +137,14 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
                 f"Set --positive-class to one of {join_names(names)}.",
             )
         return ClassMatch((index,), is_chosen=True)
-    by_label = true_classes(options.label, classes)
+    label_matches = true_classes(options.label, classes)
     if sorted(keys) == ["0", "1"]:
         if options.signed:
             return ClassMatch(options.signed)
         # With a label like col("paid") == 0, it may have been fitted on the label or on the column.
-        return ClassMatch((keys.index("1"),), is_assumed=by_label == [keys.index("0")])
-    if len(by_label) == 1:
-        return ClassMatch((by_label[0],))
+        return ClassMatch((keys.index("1"),), is_assumed=label_matches == [keys.index("0")])
+    if len(label_matches) == 1:
+        return ClassMatch((label_matches[0],))
     true_indexes, false_indexes = (
         [i for i, key in enumerate(keys) if key in words] for words in (TRUE_WORDS, _FALSE_WORDS)
     )
@@ -155,50 +161,51 @@ def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
     """Returns the indexes of classes that satisfy a label like ``col("status") == "fraud"``."""
     if label is None or isinstance(label, Col) or len(set(label.names())) != 1:
         return []
-    name, texts = label.names()[0], pa.array([str(each) for each in classes])
+    name, class_names = label.names()[0], pa.array([str(each) for each in classes])
     # The column may hold numbers where the model has codes as text, or the other way around.
     for dtype in (pa.string(), pa.float64(), pa.int64(), pa.bool_()):
         with suppress(TondoError, pa.ArrowException):
-            values = texts.cast(dtype)
+            values = class_names.cast(dtype)
             results = compute_column(label, {name: from_arrow(dtype)}, pa.table({name: values}))
             return [index for index, result in enumerate(results.to_pylist()) if result == 1]
     return []
 
 
 def _match_all(
-    classes: Sequence[object], family: Sequence[str], options: ClassOptions
+    classes: Sequence[object], family_classes: Sequence[str], options: ClassOptions
 ) -> ClassMatch:
     names = [str(each) for each in classes]
-    if len(names) != len(family):
+    if len(names) != len(family_classes):
         raise BadInput(
             f"the model has {len(names)} classes ({join_names(names)}), but the family's "
-            f"training data has {len(family)} classes ({join_names(family)})",
+            f"training data has {len(family_classes)} classes ({join_names(family_classes)})",
             "Change the label, where= or the split in model.py so that both have the same classes.",
         )
     if options.classes:
-        if sorted(options.classes) != sorted(family):
+        if sorted(options.classes) != sorted(family_classes):
             raise BadInput(
-                f"--classes must list each of the family's classes once: {join_names(family)}",
-                _classes_hint(family),
+                "--classes must list each of the family's classes once: "
+                f"{join_names(family_classes)}",
+                _classes_hint(family_classes),
             )
-        return ClassMatch(tuple(map(options.classes.index, family)), is_chosen=True)
-    indexes = [index for name in family if (index := _index_of(name, names)) is not None]
-    if len(set(indexes)) == len(family):
+        return ClassMatch(tuple(map(options.classes.index, family_classes)), is_chosen=True)
+    indexes = [index for name in family_classes if (index := _index_of(name, names)) is not None]
+    if len(set(indexes)) == len(family_classes):
         return ClassMatch(tuple(indexes))
     if [class_key(name) for name in names] == [str(code) for code in range(len(names))]:
         return ClassMatch(options.signed or tuple(range(len(names))), is_assumed=not options.signed)
     raise BadInput(
         f"the model's classes are {join_names(names)}, but the family's training data contains "
-        f"{join_names(family)}",
-        _classes_hint(family),
+        f"{join_names(family_classes)}",
+        _classes_hint(family_classes),
     )
 
 
-def _classes_hint(family: Sequence[str]) -> str:
+def _classes_hint(family_classes: Sequence[str]) -> str:
     # An example would be copied, and any order but the right one swaps classes.
     return (
-        f"Pass --classes with the family's classes ({join_names(family)}), separated by commas, in "
-        "the same order as the model's corresponding classes."
+        f"Pass --classes with the family's classes ({join_names(family_classes)}), separated by "
+        "commas, in the same order as the model's corresponding classes."
     )
 
 

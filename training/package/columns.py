@@ -95,13 +95,13 @@ def matrix_columns(
     """
     train = rows if train is None else train
     expressions = _readable_outputs(plan, train, max_categories) if columns is None else columns
-    matrix = _build_columns(plan, expressions, rows, train, max_categories)
-    if not matrix:
+    input_columns = _build_columns(plan, expressions, rows, train, max_categories)
+    if not input_columns:
         raise DefinitionError(
             f"service {plan.name!r} has no outputs that can be used as model inputs",
             "Compute columns from its outputs, e.g. {'is_ua': ref('leg:carrier') == 'UA'}.",
         )
-    return matrix
+    return input_columns
 
 
 def token_columns(
@@ -112,21 +112,21 @@ def token_columns(
     Raises DefinitionError if a declared column is not a string, or if there are no string columns.
     """
     schema = output_types(plan)
-    texts = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
-    matrix = []
-    for name, declared in (texts if columns is None else columns).items():
-        expr = convert_output_units(plan, _resolve_refs(declared))
+    string_outputs = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
+    input_columns = []
+    for name, declared_expr in (string_outputs if columns is None else columns).items():
+        expr = convert_output_units(plan, _resolve_refs(declared_expr))
         if _validate_column(name, expr, schema, plan.name) != TEXT:
             raise DefinitionError(
                 f"column {name!r} is not a string, but text models only accept strings",
                 "Remove the column, or convert it with cast(str).",
             )
-        matrix.append(MatrixColumn(name, expr, length, tokenizer=tokenizer))
-    if not matrix:
+        input_columns.append(MatrixColumn(name, expr, length, tokenizer=tokenizer))
+    if not input_columns:
         raise DefinitionError(
             f"service {plan.name!r} has no text features", "Add a string feature."
         )
-    return tuple(matrix)
+    return tuple(input_columns)
 
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
@@ -135,22 +135,22 @@ def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixCol
 
 
 def _readable_outputs(
-    plan: ServicePlan, train: pa.Table | None, max_categories: int = MAX_CATEGORIES
+    plan: ServicePlan, train_rows: pa.Table | None, max_categories: int = MAX_CATEGORIES
 ) -> dict[str, Expr]:
     """Returns the numeric, boolean, list and categorical outputs."""
-    readable = {
+    is_supported_by_name = {
         name: dtype in (*NUMERIC, *LISTS)
-        or (dtype == TEXT and _is_categorical(train, name, max_categories))
+        or (dtype == TEXT and _is_categorical(train_rows, name, max_categories))
         for name, dtype in output_types(plan).items()
     }
-    return {name: Col(name) for name, is_readable in readable.items() if is_readable}
+    return {name: Col(name) for name, is_supported in is_supported_by_name.items() if is_supported}
 
 
-def _is_categorical(train: pa.Table | None, name: str, max_categories: int) -> bool:
+def _is_categorical(train_rows: pa.Table | None, name: str, max_categories: int) -> bool:
     """Returns whether frequent categories cover most of a string column's values."""
-    if train is None:
+    if train_rows is None:
         return False
-    values = _column(train, name).drop_null()
+    values = _column(train_rows, name).drop_null()
     is_category = pc.is_in(values, pa.array(frequent_texts(values, max_categories), pa.string()))
     return 2 * (pc.sum(is_category).as_py() or 0) > len(values)
 
@@ -176,10 +176,10 @@ def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]
 def text_readers(columns: Sequence[MatrixColumn]) -> dict[str, ReadTexts]:
     """Returns a function for each tokenized column that converts strings to matrix inputs."""
 
-    def reader(column: MatrixColumn) -> ReadTexts:
+    def build_encoder(column: MatrixColumn) -> ReadTexts:
         return lambda texts: narrowed(_encode_column(column, pa.array(texts, pa.string())))
 
-    return {column.name: reader(column) for column in columns if column.tokenizer}
+    return {column.name: build_encoder(column) for column in columns if column.tokenizer}
 
 
 def text_outputs(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
@@ -194,9 +194,9 @@ def text_outputs(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
 def input_names(columns: Sequence[MatrixColumn]) -> tuple[str, ...]:
     """Returns the matrix column names. Lists expand to ``name[0]``, ``name[1]``, etc."""
     return tuple(
-        name if length is None else f"{name}[{item}]"
+        name if length is None else f"{name}[{index}]"
         for name, length in ((column.name, column.length) for column in columns)
-        for item in range(1 if length is None else length)
+        for index in range(1 if length is None else length)
     )
 
 
@@ -228,17 +228,17 @@ def compile_row_converter(
 def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
     """Compiles a function that converts a table of service outputs to an input matrix."""
     schema = output_types(plan)
-    steps = [compile_columns(column.expr, schema) for column in columns]
+    evaluators = [compile_columns(column.expr, schema) for column in columns]
     source_names = list(dict.fromkeys(name for column in columns for name in column.expr.names()))
     width = len(input_names(columns))
 
     def prepare(table: pa.Table) -> Matrix:
         arrays = {name: _column(table, name) for name in source_names}
-        time = pa.nulls(table.num_rows, pa.timestamp("us", tz="UTC"))
+        null_times = pa.nulls(table.num_rows, pa.timestamp("us", tz="UTC"))
         matrix = np.empty((table.num_rows, width), dtype=np.float32)
         start = 0
-        for column, step in zip(columns, steps, strict=True):
-            values = _encode_column(column, step(arrays, time).values)
+        for column, evaluate in zip(columns, evaluators, strict=True):
+            values = _encode_column(column, evaluate(arrays, null_times).values)
             end = start + values.shape[1]
             matrix[:, start:end] = narrowed(values)
             start = end
@@ -265,28 +265,28 @@ def _build_columns(
     plan: ServicePlan,
     columns: Mapping[str, Expr],
     rows: pa.Table | None,
-    train: pa.Table | None,
+    train_rows: pa.Table | None,
     max_categories: int = MAX_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
-    schema, matrix = output_types(plan), []
-    for name, declared in columns.items():
-        expr = convert_output_units(plan, _resolve_refs(declared))
+    schema, input_columns = output_types(plan), []
+    for name, declared_expr in columns.items():
+        expr = convert_output_units(plan, _resolve_refs(declared_expr))
         dtype = _validate_column(name, expr, schema, plan.name)
         length = _max_list_length(plan, expr.names()[0], rows) if dtype in LISTS else None
         categories = None
         if dtype == TEXT:
-            texts = None if train is None else compute_column(expr, schema, train)
-            categories = () if texts is None else frequent_texts(texts, max_categories)
+            strings = None if train_rows is None else compute_column(expr, schema, train_rows)
+            categories = () if strings is None else frequent_texts(strings, max_categories)
         if length != 0 or rows is None:
-            matrix.append(MatrixColumn(name, expr, length, categories))
-    return tuple(matrix)
+            input_columns.append(MatrixColumn(name, expr, length, categories))
+    return tuple(input_columns)
 
 
 def compute_column(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Array:
     """Evaluates an expression over a table."""
     arrays = {name: _column(rows, name) for name in expr.names()}
-    time = pa.nulls(rows.num_rows, pa.timestamp("us", tz="UTC"))
-    return compile_columns(expr, schema)(arrays, time).values
+    null_times = pa.nulls(rows.num_rows, pa.timestamp("us", tz="UTC"))
+    return compile_columns(expr, schema)(arrays, null_times).values
 
 
 def frequent_texts(values: pa.Array, limit: int) -> tuple[str, ...]:
@@ -342,26 +342,26 @@ def _compute_rows(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
     schema = output_types(plan)
-    steps = [_null_on_error(compile_row(column.expr, schema)) for column in columns]
+    evaluators = [_null_on_error(compile_row(column.expr, schema)) for column in columns]
     names = tuple(schema)
 
     def prepare(rows: Sequence[Values]) -> Matrix:
         records = (dict(zip(names, row, strict=True)) for row in rows)
-        return to_matrix([[step(row) for step in steps] for row in records])
+        return to_matrix([[evaluate(row) for evaluate in evaluators] for row in records])
 
     return prepare
 
 
 def _null_on_error(
-    step: Callable[[Mapping[str, Any], int], Any],
+    evaluate: Callable[[Mapping[str, Any], int], Any],
 ) -> Callable[[Mapping[str, Any]], Any]:
-    def value(row: Mapping[str, Any]) -> Any:
+    def evaluate_or_null(row: Mapping[str, Any]) -> Any:
         try:
-            return step(row, 0)
+            return evaluate(row, 0)
         except ValueStateError:
             return None
 
-    return value
+    return evaluate_or_null
 
 
 def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
@@ -401,8 +401,8 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
 
 def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
     """Returns an ordinal encoder for strings. None is preserved and unknown strings become NaN."""
-    other = codes.get(OTHER, UNKNOWN)
-    return lambda text: None if text is None else codes.get(text, other)
+    fallback_code = codes.get(OTHER, UNKNOWN)
+    return lambda text: None if text is None else codes.get(text, fallback_code)
 
 
 @lru_cache(maxsize=32)
@@ -431,19 +431,23 @@ def load_tokenizer(data: str, max_length: int) -> Tokenize:
 
 def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type[FeatureError]]:
     """Returns the exception class to raise for an invalid value in each column."""
-    requested = {
-        f"{part.view.name}__{feature}" for part in plan.requests for feature in part.features
+    request_outputs = {
+        f"{request.view.name}__{feature}"
+        for request in plan.requests
+        for feature in request.features
     }
     # Clients can correct only the values that they send. For others, the fallback is used.
-    return [BadInput if requested.intersection(c.expr.names()) else DamagedData for c in columns]
+    return [
+        BadInput if request_outputs.intersection(c.expr.names()) else DamagedData for c in columns
+    ]
 
 
 def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
-    errors = error_types(plan, columns)
+    error_classes = error_types(plan, columns)
 
-    def inputs_of(row: Sequence[Any]) -> list[object]:
+    def flatten_row(row: Sequence[Any]) -> list[object]:
         inputs = []
-        for column, error, value in zip(columns, errors, row, strict=True):
+        for column, error, value in zip(columns, error_classes, row, strict=True):
             if column.length is None:
                 inputs.append(value)
                 continue
@@ -452,7 +456,7 @@ def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Pr
             inputs += (*items, *[None] * (column.length - len(items)))
         return inputs
 
-    return lambda rows: matrix_of_rows([inputs_of(row) for row in rows])
+    return lambda rows: matrix_of_rows([flatten_row(row) for row in rows])
 
 
 def _encode_categories(values: Any, categories: tuple[str, ...]) -> Any:
@@ -480,11 +484,11 @@ def _encode_column(column: MatrixColumn, values: pa.Array) -> Floats:
 
 
 def _check_length(
-    column: MatrixColumn, items: int, error: type[FeatureError] = DamagedData
+    column: MatrixColumn, item_count: int, error_class: type[FeatureError] = DamagedData
 ) -> None:
-    if items > (column.length or 0):
-        raise error(
-            f"a list in {column.name!r} has {items} items, but the maximum in training was "
+    if item_count > (column.length or 0):
+        raise error_class(
+            f"a list in {column.name!r} has {item_count} items, but the maximum in training was "
             f"{column.length}",
             "Shorten the list, or retrain the model with longer lists.",
         )
@@ -512,11 +516,13 @@ def input_values(table: pa.Table, name: str, categories: tuple[str, ...] | None 
     """
     if categories is not None:
         return as_floats(_encode_categories(table.column(name), categories))
-    output, _, item = name.removesuffix("]").partition("[")
+    output, _, item_index = name.removesuffix("]").partition("[")
     values = table.column(output)
-    if item:
-        padded = pc.list_slice(values, int(item), int(item) + 1, return_fixed_size_list=True)
-        values = pc.list_element(padded, 0)
+    if item_index:
+        padded_lists = pc.list_slice(
+            values, int(item_index), int(item_index) + 1, return_fixed_size_list=True
+        )
+        values = pc.list_element(padded_lists, 0)
     return as_floats(values)
 
 

@@ -52,13 +52,13 @@ class Contributions:
 def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contributions:
     """Computes each row's feature contributions. A list counts as a single feature."""
     columns = inputs_of(package)
-    exact = _tree_contributions(package, matrix)
-    if exact is None:
+    shap_values = _tree_contributions(package, matrix)
+    if shap_values is None:
         return _sample_contributions(
             runtime, matrix, package.prepare_table(package.samples()), columns
         )
-    values = np.stack([exact.values[:, :, span].sum(axis=2) for span in columns], axis=2)
-    return Contributions(values, exact.base, exact.unit)
+    values = np.stack([shap_values.values[:, :, span].sum(axis=2) for span in columns], axis=2)
+    return Contributions(values, shap_values.base, shap_values.unit)
 
 
 def tree_library(package: Package) -> ModuleType | None:
@@ -138,19 +138,24 @@ def _sample_row(
     rng: np.random.Generator,
 ) -> tuple[Floats, Floats, float]:
     orders = [rng.permutation(len(columns)) for _ in range(PERMUTATIONS // 2)]
-    orders = [order for each in orders for order in (each, each[::-1])]
-    starts = np.repeat(background[rng.integers(0, len(background), PERMUTATIONS // 2)], 2, axis=0)
-    steps = np.repeat(starts[:, None], len(columns) + 1, axis=1)
-    for mixed, order in zip(steps, orders, strict=True):
+    orders = [order for permutation in orders for order in (permutation, permutation[::-1])]
+    background_rows = np.repeat(
+        background[rng.integers(0, len(background), PERMUTATIONS // 2)], 2, axis=0
+    )
+    steps = np.repeat(background_rows[:, None], len(columns) + 1, axis=1)
+    for mixed_rows, order in zip(steps, orders, strict=True):
         for step, column in enumerate(order, 1):
-            mixed[step:, columns[column]] = row[columns[column]]
+            mixed_rows[step:, columns[column]] = row[columns[column]]
     scores = runtime.predict(steps.reshape(-1, len(row))).reshape(
         PERMUTATIONS, len(columns) + 1, -1
     )
-    changes = np.diff(scores, axis=1)
+    score_deltas = np.diff(scores, axis=1)
     values = np.stack(
-        [each[np.argsort(order)] for each, order in zip(changes, orders, strict=True)]
+        [
+            permutation[np.argsort(order)]
+            for permutation, order in zip(score_deltas, orders, strict=True)
+        ]
     )
-    pairs = values.reshape(PERMUTATIONS // 2, 2, *values.shape[1:]).mean(axis=1)
-    error = float((pairs.std(axis=0, ddof=1) / np.sqrt(len(pairs))).max())
+    pair_means = values.reshape(PERMUTATIONS // 2, 2, *values.shape[1:]).mean(axis=1)
+    error = float((pair_means.std(axis=0, ddof=1) / np.sqrt(len(pair_means))).max())
     return values.mean(axis=0).T, scores[:, 0].mean(axis=0), error

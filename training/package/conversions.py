@@ -85,8 +85,8 @@ def _dtype_range(dtype: str) -> tuple[bool, float, float]:
         return True, 0, 1
     if np.dtype(dtype).kind in "iu":
         return True, np.iinfo(dtype).min, np.iinfo(dtype).max
-    largest = math.inf if dtype == "float64" else float(np.finfo(dtype).max)
-    return False, -largest, largest
+    max_value = math.inf if dtype == "float64" else float(np.finfo(dtype).max)
+    return False, -max_value, max_value
 
 
 def _parse_number(text: str) -> Any:

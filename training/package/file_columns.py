@@ -61,7 +61,9 @@ def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> li
 
 
 def match_columns(
-    names: Sequence[str], columns: Sequence[MatrixColumn], optional: Sequence[MatrixColumn] = ()
+    names: Sequence[str],
+    columns: Sequence[MatrixColumn],
+    optional_columns: Sequence[MatrixColumn] = (),
 ) -> list[MatrixColumn]:
     """Resolves a model file's input names to family columns, in the file's order.
 
@@ -69,16 +71,19 @@ def match_columns(
     unambiguous. Raises BadInput for unknown names. The error also lists any non-optional columns
     that the file does not use.
     """
-    by_name = _columns_by_alias([*columns, *optional])
-    positions = [_resolve_input(name, by_name) for name in names]
+    columns_by_name = _columns_by_alias([*columns, *optional_columns])
+    positions = [_resolve_input(name, columns_by_name) for name in names]
     used_columns = list(dict.fromkeys(column for column, _ in filter(None, positions)))
-    unknown = [name for name, position in zip(names, positions, strict=True) if position is None]
-    missing = [column.name for column in columns if column not in used_columns]
-    if unknown:
+    unknown_names = [
+        name for name, position in zip(names, positions, strict=True) if position is None
+    ]
+    missing_names = [column.name for column in columns if column not in used_columns]
+    if unknown_names:
         raise BadInput(
             f"the file has {join_names(names)}, but the family has "
-            f"{join_names(column.name for column in (*columns, *optional))}"
-            f"{_describe_missing('family', unknown)}{_describe_missing('file', missing)}",
+            f"{join_names(column.name for column in (*columns, *optional_columns))}"
+            f"{_describe_missing('family', unknown_names)}"
+            f"{_describe_missing('file', missing_names)}",
             "Rename the file's columns to match the family's, or declare the model's inputs "
             "with columns= in model.py. Nothing was registered.",
         )
@@ -93,40 +98,46 @@ def match_columns(
 
 def unused_columns(names: Iterable[str], columns: Sequence[MatrixColumn]) -> list[str]:
     """Returns the names of the family's columns that ``names`` does not refer to."""
-    by_name = _columns_by_alias(columns)
-    used_columns = {by_name[name].name for name in names if name in by_name}
+    columns_by_name = _columns_by_alias(columns)
+    used_columns = {columns_by_name[name].name for name in names if name in columns_by_name}
     return [column.name for column in columns if column.name not in used_columns]
 
 
 def _columns_by_alias(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
-    by_name = {column.name: column for column in columns}
-    copies = {c.expr.name: c for c in columns if isinstance(c.expr, Col)}
-    features = Counter(output.partition("__")[2] for output in copies)
-    for output, column in copies.items():
+    columns_by_name = {column.name: column for column in columns}
+    passthrough_columns = {c.expr.name: c for c in columns if isinstance(c.expr, Col)}
+    feature_counts = Counter(output.partition("__")[2] for output in passthrough_columns)
+    for output, column in passthrough_columns.items():
         view, _, feature = output.partition("__")
-        aliases = [output, f"{view}:{feature}", *([feature] if features[feature] == 1 else [])]
+        aliases = [
+            output,
+            f"{view}:{feature}",
+            *([feature] if feature_counts[feature] == 1 else []),
+        ]
         for name in aliases:
-            by_name.setdefault(name, column)
+            columns_by_name.setdefault(name, column)
     # LightGBM replaces spaces in names, and skl2onnx all punctuation. That can make names equal.
-    sanitized = {(re.sub(p, "_", c.name), c.name) for c in columns for p in (" ", r"\W")}
-    counts = Counter(spelling for spelling, _ in sanitized)
+    sanitized_names = {(re.sub(p, "_", c.name), c.name) for c in columns for p in (" ", r"\W")}
+    counts = Counter(spelling for spelling, _ in sanitized_names)
     return {
-        spelling: by_name[name] for spelling, name in sanitized if counts[spelling] == 1
-    } | by_name
+        spelling: columns_by_name[name]
+        for spelling, name in sanitized_names
+        if counts[spelling] == 1
+    } | columns_by_name
 
 
 def _resolve_input(
-    name: str, by_name: Mapping[str, MatrixColumn]
+    name: str, columns_by_name: Mapping[str, MatrixColumn]
 ) -> tuple[MatrixColumn, int] | None:
     """Resolves an input name to its column and item index, or None if it is unknown."""
-    column = by_name.get(name)
+    column = columns_by_name.get(name)
     if column is not None and column.length is None:
         return column, 0
-    item = _ITEM.fullmatch(name)
-    column = by_name.get(item[1]) if item else None
-    if item is None or column is None or column.length is None:
+    item_match = _ITEM.fullmatch(name)
+    column = columns_by_name.get(item_match[1]) if item_match else None
+    if item_match is None or column is None or column.length is None:
         return None
-    return column, int(item[2] or item[3])
+    return column, int(item_match[2] or item_match[3])
 
 
 def _describe_missing(side: str, names: Sequence[str]) -> str:

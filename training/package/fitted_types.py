@@ -50,16 +50,16 @@ def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
     """Converts a column to numbers. Raises BadInput if it contains non-numeric strings."""
     if rows.dtype(column) != TEXT:
         return column
-    numbers = replace(column, expr=column.expr.cast(float), categories=None)
-    non_numeric = rows.values(column).filter(pc.is_null(rows.values(numbers))).drop_null()
-    if non_numeric := [text for text in pc.unique(non_numeric).to_pylist() if text.strip()]:
+    numeric_column = replace(column, expr=column.expr.cast(float), categories=None)
+    invalid_values = rows.values(column).filter(pc.is_null(rows.values(numeric_column))).drop_null()
+    if invalid_values := [text for text in pc.unique(invalid_values).to_pylist() if text.strip()]:
         raise BadInput(
             f"the model reads {column.name} as numbers, but the family has strings like "
-            f"{non_numeric[0]!r}, and the model does not include a category encoding",
+            f"{invalid_values[0]!r}, and the model does not include a category encoding",
             "Save the encoder with the model in a scikit-learn pipeline, or compute the numbers "
             "with columns= in model.py.",
         )
-    return replace(numbers, conversion=Conversion(column.expr))
+    return replace(numeric_column, conversion=Conversion(column.expr))
 
 
 def as_type(
@@ -105,8 +105,8 @@ def as_categories(
     if dtype == TEXT and all(isinstance(each, str) for each in categories):
         return replace(column, categories=tuple(categories))
     if dtype == TEXT and all(isinstance(each, bool) for each in categories):
-        texts = tuple(str(each).lower() for each in categories)
-        return replace(column, expr=expr.lower(), categories=texts)
+        category_names = tuple(str(each).lower() for each in categories)
+        return replace(column, expr=expr.lower(), categories=category_names)
     if dtype == TEXT:
         dtype = "int" if all(isinstance(each, int) for each in categories) else "float"
         expr = expr.cast(dtype)
@@ -116,11 +116,13 @@ def as_categories(
         table = pa.table({"value": pa.array(values, to_arrow(dtype))})
         keys = compute_column(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
         # A category that the column cannot hold still takes up its code.
-        texts = tuple(key or f"not {each!r}" for key, each in zip(keys, categories, strict=True))
-        converted = replace(column, expr=_as_text(expr, dtype), categories=texts)
-        is_readable = bool(rows.distinct(converted)) or not rows.distinct(column)
-        if is_readable and len(set(texts)) == len(texts):
-            return converted
+        category_names = tuple(
+            key or f"not {each!r}" for key, each in zip(keys, categories, strict=True)
+        )
+        string_column = replace(column, expr=_as_text(expr, dtype), categories=category_names)
+        is_convertible = bool(rows.distinct(string_column)) or not rows.distinct(column)
+        if is_convertible and len(set(category_names)) == len(category_names):
+            return string_column
     raise BadInput(
         f"the model reads {column.name} as the categories "
         f"{join_names(map(repr, categories))}, which "

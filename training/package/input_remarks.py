@@ -22,12 +22,14 @@ def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor:
     feature that the family's column does not use.
     """
     if len(columns) != 1:
-        order = join_names(column.name for column in columns)
-        return f"the model has no input names, so columns are passed in this order: {order}"
+        column_list = join_names(column.name for column in columns)
+        return f"the model has no input names, so columns are passed in this order: {column_list}"
     if is_generic(tensor):
         return ""
     (column,), name = columns, tensor.replace(":", "__")
-    features = [each for each in output_types(plan) if name in (each, each.partition("__")[2])]
+    features = [
+        output for output in output_types(plan) if name in (output, output.partition("__")[2])
+    ]
     if features and set(features).isdisjoint(column.expr.names()):
         raise BadInput(
             f"the model expects input {tensor}, but the family's only column is {column.name}",
@@ -42,17 +44,17 @@ def unknown_categories_warning(
     """Returns a warning if many values are unknown to the model, or differ only in case."""
     known_categories = set(categories)
     pairs = rows.values(column).drop_null().value_counts().to_pylist()
-    counts = Counter({each["values"]: each["counts"] for each in pairs})
-    unseen = Counter(
+    counts = Counter({pair["values"]: pair["counts"] for pair in pairs})
+    unseen_counts = Counter(
         {value: count for value, count in counts.items() if value not in known_categories}
     )
-    normalized = {_normalize(value) for value in known_categories}
-    has_near_match = any(_normalize(value) in normalized for value in unseen)
-    if not has_near_match and unseen.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
+    normalized_categories = {_normalize(value) for value in known_categories}
+    has_near_match = any(_normalize(value) in normalized_categories for value in unseen_counts)
+    if not has_near_match and unseen_counts.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
         return ""
     return (
-        f"{100 * unseen.total() / counts.total():.3g}% of the values in {column.name} are not "
-        "among the model's categories; check that their spelling matches the training data"
+        f"{100 * unseen_counts.total() / counts.total():.3g}% of the values in {column.name} "
+        "are not among the model's categories; check that their spelling matches the training data"
     )
 
 

@@ -92,13 +92,13 @@ class ImportSpec:
     outputs: Sequence[str] = ()
 
 
-def ingest_model_file(path: Path, expected: ImportSpec) -> ExternalModel:
+def ingest_model_file(path: Path, spec: ImportSpec) -> ExternalModel:
     """Validates and smoke-tests a model file in a child process.
 
     Raises NotFound, BadInput if no runtime reads this type of file, and DamagedData with the reason
     if the file is damaged, malicious or expects different columns.
     """
-    content = _check_in_child(path, orjson.dumps(asdict(expected)).decode())
+    content = _check_in_child(path, orjson.dumps(asdict(spec)).decode())
     return ExternalModel(KINDS[path.suffix.lower()], content)
 
 
@@ -177,41 +177,41 @@ def inspect_model_file(path: Path) -> FileInputs:
     return FileInputs(tuple(names), count)
 
 
-def verify_model_file(path: Path, expected: ImportSpec) -> bytes:
+def verify_model_file(path: Path, spec: ImportSpec) -> bytes:
     """Converts a model to its runtime's format, smoke-tests it and returns its bytes.
 
     Call this only in a child process.
     """
     kind = KINDS[path.suffix.lower()]
-    if expected.fill is not None and kind != "onnx":
+    if spec.fill is not None and kind != "onnx":
         raise DamagedData(f"{kind} models handle missing values natively", "Remove --fill.")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / FILES[kind]
         if kind == "onnx":
-            _write_onnx(path, file, expected)
+            _write_onnx(path, file, spec)
         else:
             _reject_unsupported(kind, path)
-            check_structure(kind, path, expected.columns)
-            _write_native(kind, path, file, expected)
-        _smoke_test(open_runtime(kind, file.parent, expected.answer), expected)
+            check_structure(kind, path, spec.columns)
+            _write_native(kind, path, file, spec)
+        _smoke_test(open_runtime(kind, file.parent, spec.answer), spec)
         return file.read_bytes()
 
 
-def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> None:
-    classes = expected.classes
-    if kind == "xgboost":
+def _write_native(framework: str, path: Path, file: Path, spec: ImportSpec) -> None:
+    classes = spec.classes
+    if framework == "xgboost":
         from tondo.training.package.runtimes.xgboost import convert_booster
 
         learner = read_booster(path)["learner"]
-        categorical = {index for index, size in enumerate(expected.categories) if size}
-        if xgboost_files.category_splits(learner) - categorical:
+        categorical_indexes = {index for index, size in enumerate(spec.categories) if size}
+        if xgboost_files.category_splits(learner) - categorical_indexes:
             raise DamagedData(
                 "it splits by category but does not store the category names",
                 "Train on pandas categoricals with XGBoost 3.1 or later, which saves the names.",
             )
         class_count_matches = xgboost_files.scores_per_row(learner) == len(classes)
-        convert_booster(path, file, classes if class_count_matches else (), expected.rounds)
-    elif kind == "lightgbm":
+        convert_booster(path, file, classes if class_count_matches else (), spec.rounds)
+    elif framework == "lightgbm":
         text = path.read_text("utf-8")
         class_count_matches = lightgbm_files.field(text, "num_tree_per_iteration") == [
             str(len(classes))
@@ -223,61 +223,65 @@ def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> No
         file.write_bytes(path.read_bytes())
 
 
-def _validate_onnx(path: Path, folder: Path, expected: ImportSpec) -> bytes:
+def _validate_onnx(path: Path, folder: Path, spec: ImportSpec) -> bytes:
     """Merges an ONNX model's inputs into one, validates it, and returns its bytes."""
     from tondo.training.package.onnx_inputs import with_one_input
 
-    content = with_one_input(path.read_bytes(), expected.columns, expected.missing_texts)
+    content = with_one_input(path.read_bytes(), spec.columns, spec.missing_texts)
     merged_path = folder / path.name  # errors name the file
     merged_path.write_bytes(content)
-    check_structure("onnx", merged_path, expected.columns)
+    check_structure("onnx", merged_path, spec.columns)
     return content
 
 
-def _write_onnx(path: Path, file: Path, expected: ImportSpec) -> None:
+def _write_onnx(path: Path, file: Path, spec: ImportSpec) -> None:
     from tondo.training.package.onnx_models import with_classes, with_fill, with_scores_last
 
-    answer = expected.answer
-    content = with_scores_last(
-        _validate_onnx(path, file.parent, expected), answer, expected.outputs
-    )
+    answer = spec.answer
+    content = with_scores_last(_validate_onnx(path, file.parent, spec), answer, spec.outputs)
     file.write_bytes(content)
-    fill = (
-        _required_fill_values(path, file.parent, expected)
-        if expected.fills_as_needed
-        else expected.fill
+    fill_values = (
+        _required_fill_values(path, file.parent, spec) if spec.fills_as_needed else spec.fill
     )
-    if fill is not None and not np.isnan(fill).all():
-        content = with_fill(content, fill)
+    if fill_values is not None and not np.isnan(fill_values).all():
+        content = with_fill(content, fill_values)
         file.write_bytes(content)
-    row = np.zeros((1, expected.columns), np.float32)
+    row = np.zeros((1, spec.columns), np.float32)
     width = _predict(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
     # The runtime reads the last score, which is the positive class of a binary model.
-    is_binary = answer.kind == "probability" and (width == 2 or expected.has_classes)
+    is_binary = answer.kind == "probability" and (width == 2 or spec.has_classes)
     if width != (len(answer.names) or 1) and not is_binary:
         raise _width_error(width, answer)
-    if expected.classes:
-        file.write_bytes(with_classes(content, expected.classes, width))
+    if spec.classes:
+        file.write_bytes(with_classes(content, spec.classes, width))
 
 
-def _required_fill_values(path: Path, folder: Path, expected: ImportSpec) -> tuple[float, ...]:
+def _required_fill_values(path: Path, folder: Path, spec: ImportSpec) -> tuple[float, ...]:
     """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
-    fill = np.array(expected.fill, np.float32)
-    is_integer = np.array([each.is_whole for each in input_columns(path.read_bytes(), len(fill))])
-    rows = np.tile(fill, (len(fill), 1))
-    np.fill_diagonal(rows, np.where(is_integer, fill, np.nan))
+    fill_values = np.array(spec.fill, np.float32)
+    is_integer = np.array(
+        [each.is_whole for each in input_columns(path.read_bytes(), len(fill_values))]
+    )
+    rows = np.tile(fill_values, (len(fill_values), 1))
+    np.fill_diagonal(rows, np.where(is_integer, fill_values, np.nan))
     scores = _predict(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
-    return tuple(np.where(is_integer | ~np.isfinite(scores).all(axis=1), fill, np.nan).tolist())
+    return tuple(
+        np.where(is_integer | ~np.isfinite(scores).all(axis=1), fill_values, np.nan).tolist()
+    )
 
 
-def _reject_unsupported(kind: str, path: Path) -> None:
+def _reject_unsupported(framework: str, path: Path) -> None:
     """Raises DamagedData for custom LightGBM objectives and linear XGBoost boosters."""
     content = path.read_bytes()
-    if kind == "lightgbm" and b"\nfeature_names=" in content and b"\nobjective=" not in content:
+    if (
+        framework == "lightgbm"
+        and b"\nfeature_names=" in content
+        and b"\nobjective=" not in content
+    ):
         message = "it uses a custom objective, so its scores cannot be interpreted"
-    elif kind == "xgboost" and b"gblinear" in content:
+    elif framework == "xgboost" and b"gblinear" in content:
         message = "linear boosters (gblinear) are not supported"
     else:
         return
@@ -286,9 +290,9 @@ def _reject_unsupported(kind: str, path: Path) -> None:
     )
 
 
-def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
-    answer, sizes = expected.answer, expected.categories
-    matrix = with_edge_cases(np.zeros((1, expected.columns), dtype=np.float32), sizes)
+def _smoke_test(runtime: Runtime, spec: ImportSpec) -> None:
+    answer, sizes = spec.answer, spec.categories
+    matrix = with_edge_cases(np.zeros((1, spec.columns), dtype=np.float32), sizes)
     scores = _predict(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
         raise _width_error(scores.size // len(matrix), answer)
@@ -300,7 +304,7 @@ def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
         raise DamagedData(
             "it returns NaN or infinity for rows with missing values",
             "Replace missing values with the training medians: --fill median"
-            if expected.fill is None or expected.fills_as_needed
+            if spec.fill is None or spec.fills_as_needed
             else "Save the original model with joblib and import that file instead.",
         )
 
@@ -325,9 +329,9 @@ def _width_error(width: int, answer: Answer) -> DamagedData:
     )
 
 
-def _in_child(path: str, expected: str = "") -> bytes:
-    """Runs in the child process: inspects the file, or tests it if ``expected`` is given."""
-    if not expected:
+def _in_child(path: str, spec_json: str = "") -> bytes:
+    """Runs in the child process: inspects the file, or tests it if ``spec_json`` is given."""
+    if not spec_json:
         return orjson.dumps(inspect_model_file(Path(path)))
-    data = orjson.loads(expected)
+    data = orjson.loads(spec_json)
     return verify_model_file(Path(path), ImportSpec(**{**data, "answer": Answer(**data["answer"])}))

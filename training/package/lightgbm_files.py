@@ -68,16 +68,18 @@ def stored_categories(
     ambiguous.
     """
     line = re.search(r"^pandas_categorical:(.*)$", text, re.MULTILINE)
-    lists: list[list[Any]] = (orjson.loads(line[1]) if line else None) or []
-    if not lists:
+    category_lists: list[list[Any]] = (orjson.loads(line[1]) if line else None) or []
+    if not category_lists:
         return {}
     ranges = field(text, "feature_infos")
     categorical_inputs = [
         index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"
     ]
-    is_text = {i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)}
+    string_inputs = {
+        i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)
+    }
 
-    def fits(index: int, categories: Sequence[Any], fraction: float) -> bool:
+    def covers_values(index: int, categories: Sequence[Any], fraction: float) -> bool:
         """Whether more than ``fraction`` of an input's distinct values are in ``categories``."""
         column = columns[index]
         if not _could_be_codes(ranges[index], len(categories)):
@@ -85,21 +87,23 @@ def stored_categories(
         if column is None or rows.dtype(column) not in (*NUMERIC, TEXT):
             return column is None and fraction < 0
         try:
-            converted = as_categories(column, categories, rows)
+            category_column = as_categories(column, categories, rows)
         except BadInput:
             return False
-        values = set(rows.distinct(converted))
-        return len(values.intersection(converted.categories or ())) > fraction * max(len(values), 1)
+        values = set(rows.distinct(category_column))
+        return len(values.intersection(category_column.categories or ())) > fraction * max(
+            len(values), 1
+        )
 
-    required, thresholds = is_text.union(categorical_inputs), split_thresholds(text)
+    known_categorical, thresholds = string_inputs.union(categorical_inputs), split_thresholds(text)
 
     def has_all_codes(index: int, count: int) -> bool:
         """Whether an input's training values span the codes 0 to ``count - 1``."""
         doubled_thresholds = 2 * thresholds.get(index, np.empty(0))
-        is_whole = len(doubled_thresholds) > 0 and np.allclose(
+        has_integer_splits = len(doubled_thresholds) > 0 and np.allclose(
             doubled_thresholds, doubled_thresholds.round()
         )
-        return is_whole and ranges[index] == f"[0:{count - 1}]"
+        return has_integer_splits and ranges[index] == f"[0:{count - 1}]"
 
     def is_candidate(index: int, categories: Sequence[Any], fraction: float) -> bool:
         """Whether an input is a plausible match for a category list.
@@ -108,28 +112,40 @@ def stored_categories(
         such as 0, 1, 2.
         """
         count = len(categories)
-        is_numbered = list(categories) == list(range(count))
-        if is_numbered and index not in required and ranges[index] != f"[0:{count - 1}]":
-            other_inputs = [i for i in thresholds.keys() - required if has_all_codes(i, count)]
-            unbinned = sum(
-                fits(i, categories, -1) and not fits(i, categories, 0.5) for i in other_inputs
+        is_code_range = list(categories) == list(range(count))
+        if is_code_range and index not in known_categorical and ranges[index] != f"[0:{count - 1}]":
+            other_inputs = [
+                i for i in thresholds.keys() - known_categorical if has_all_codes(i, count)
+            ]
+            unbinned_count = sum(
+                covers_values(i, categories, -1) and not covers_values(i, categories, 0.5)
+                for i in other_inputs
             )
-            if unbinned >= sum(len(each) == count for each in lists):
+            if unbinned_count >= sum(
+                len(category_list) == count for category_list in category_lists
+            ):
                 return False
-        return fits(index, categories, fraction)
+        return covers_values(index, categories, fraction)
 
     # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
-    for required_inputs, fraction in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
+    for required_inputs, fraction in (
+        (known_categorical, 0.5),
+        (known_categorical, 0),
+        (known_categorical, -1),
+        (string_inputs, 0),
+    ):
         accepts = partial(is_candidate, fraction=fraction)
-        matches = _find_assignments(lists, len(ranges), required_inputs, accepts)
+        matches = _find_assignments(category_lists, len(ranges), required_inputs, accepts)
         if len(matches) == 1:
-            return dict(zip(matches[0], lists, strict=True))
+            return dict(zip(matches[0], category_lists, strict=True))
         if matches:
             break
-    preview = "; ".join(", ".join(map(str, categories[:3])) + ", …" for categories in lists[:5])
+    preview = "; ".join(
+        ", ".join(map(str, categories[:3])) + ", …" for categories in category_lists[:5]
+    )
     raise BadInput(
-        f"the model was fitted on {len(lists)} pandas category columns ({preview}), which cannot "
-        "be matched unambiguously to the family's columns",
+        f"the model was fitted on {len(category_lists)} pandas category columns ({preview}), "
+        "which cannot be matched unambiguously to the family's columns",
         "Map these columns to the model's categories with columns= in model.py, or import a "
         "scikit-learn pipeline that encodes them with OrdinalEncoder.",
     )
@@ -152,32 +168,32 @@ def _could_be_codes(info: str, count: int) -> bool:
 
 
 def _find_assignments(
-    lists: Sequence[Sequence[Any]],
-    inputs: int,
-    required: set[int],
-    fits: Callable[[int, Sequence[Any]], bool],
+    category_lists: Sequence[Sequence[Any]],
+    input_count: int,
+    required_inputs: set[int],
+    is_candidate: Callable[[int, Sequence[Any]], bool],
 ) -> list[tuple[int, ...]]:
-    """Finds assignments of category lists to inputs that cover all ``required`` inputs.
+    """Finds assignments of category lists to inputs that cover all ``required_inputs`` inputs.
 
     Returns at most two assignments, which is enough to detect ambiguity.
     """
     assignments: dict[int, list[tuple[int, ...]]] = {
         0: [()]
     }  # by the number of lists that are placed
-    for index in range(inputs):
+    for index in range(input_count):
         with_input = {
             count + 1: [(*assignment, index) for assignment in prefixes]
             for count, prefixes in assignments.items()
-            if count < len(lists) and fits(index, lists[count])
+            if count < len(category_lists) and is_candidate(index, category_lists[count])
         }
         without_input: Mapping[int, list[tuple[int, ...]]] = (
-            {} if index in required else assignments
+            {} if index in required_inputs else assignments
         )
         assignments = {
             n: [*with_input.get(n, ()), *without_input.get(n, ())][:2]
             for n in {*with_input, *without_input}
         }
-    return assignments.get(len(lists), [])
+    return assignments.get(len(category_lists), [])
 
 
 def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
@@ -187,20 +203,22 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
     0.2, could round up and take the wrong branch. For a binary model, selecting class 0 negates the
     raw score.
     """
-    head, trees, tail = _split_sections(text)
+    header, trees, footer = _split_sections(text)
     trees = [_map_field(tree, "threshold", _round_threshold) for tree in trees]
     if len(indexes) > 1:
-        rounds = range(0, len(trees), len(indexes))
-        trees = [trees[start + index] for start in rounds for index in indexes]
+        round_starts = range(0, len(trees), len(indexes))
+        trees = [trees[start + index] for start in round_starts for index in indexes]
     elif list(indexes) == [0]:
-        if (objective := field(head, "objective")[0]) not in ("binary", "cross_entropy"):
+        if (objective := field(header, "objective")[0]) not in ("binary", "cross_entropy"):
             raise DamagedData(
                 f"its objective {objective} has no class 0", "Remove --positive-class."
             )
         for name in _SCORE_FIELDS:
             trees = [_map_field(tree, name, lambda value: -value) for tree in trees]
-    head = re.sub(r"\ntree_sizes=.*", "", head)  # offsets of the trees, which are optional
-    return head + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + tail
+    header = re.sub(r"\ntree_sizes=.*", "", header)  # offsets of the trees, which are optional
+    return (
+        header + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + footer
+    )
 
 
 def _round_threshold(threshold: float) -> float:
@@ -214,6 +232,6 @@ def _map_field(tree: str, name: str, transform: Callable[[float], float]) -> str
 
 def _split_sections(text: str) -> tuple[str, list[str], str]:
     """Splits a model file into its header, tree bodies and footer."""
-    body, end, rest = text.partition(_END)
-    head, *trees = body.split(_TREE)
-    return head, [tree.partition("\n")[2] for tree in trees], end + rest
+    body, end_marker, footer = text.partition(_END)
+    header, *trees = body.split(_TREE)
+    return header, [tree.partition("\n")[2] for tree in trees], end_marker + footer

@@ -60,19 +60,24 @@ class Manifest:
 
     @property
     def _needs_format_3(self) -> bool:
-        has_other = any((each.categories or ("",))[-1] == OTHER for each in self.columns)
-        return has_other or self.framework == "python"
+        has_other_category = any(
+            (column.categories or ("",))[-1] == OTHER for column in self.columns
+        )
+        return has_other_category or self.framework == "python"
 
     def data(self) -> dict[str, Any]:
         """Serializes the manifest to JSON data for ``manifest_of``."""
-        is_plain = all(each.categories is None and each.tokenizer is None for each in self.columns)
-        is_v1 = self.answer.is_single and not self.answer.names and is_plain
-        parts = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
+        is_numeric_only = all(
+            input_column.categories is None and input_column.tokenizer is None
+            for input_column in self.columns
+        )
+        is_v1 = self.answer.is_single and not self.answer.names and is_numeric_only
+        output_fields = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
         data = {  # the digest depends on the key order
             "format": 3 if self._needs_format_3 else 1 if is_v1 else 2,
             **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
-            **parts,
+            **output_fields,
             "plan": to_data(self.plan),
             "columns": [column_data(column) for column in self.columns],
             "parity": asdict(self.parity),

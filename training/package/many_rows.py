@@ -36,37 +36,37 @@ def compile_many(
     if not all(types.get(name) in NUMERIC for name in names):
         return row_wise_converter(prepare)
     outputs = list(types)
-    columns_of: dict[int, list[int]] = {}
+    columns_by_output: dict[int, list[int]] = {}
     for index, name in enumerate(names):
-        columns_of.setdefault(outputs.index(name), []).append(index)
+        columns_by_output.setdefault(outputs.index(name), []).append(index)
 
-    def prepare_many(served: ServedBatch) -> Matrix:
-        matrix = np.empty((len(served), len(names)), np.float32)
-        for group in served.groups:
-            _fill_columns(matrix, group, columns_of)
+    def prepare_batch(batch: ServedBatch) -> Matrix:
+        matrix = np.empty((len(batch), len(names)), np.float32)
+        for group in batch.groups:
+            _fill_columns(matrix, group, columns_by_output)
         return matrix
 
-    return prepare_many
+    return prepare_batch
 
 
 def row_wise_converter(prepare: PrepareRows) -> PrepareMany:
     """Returns a batch converter that passes every row to ``prepare``."""
-    return lambda served: prepare([row.values for row in served])
+    return lambda batch: prepare([row.values for row in batch])
 
 
 def _fill_columns(
-    matrix: Matrix, group: OutputGroup, columns_of: Mapping[int, Sequence[int]]
+    matrix: Matrix, group: OutputGroup, columns_by_output: Mapping[int, Sequence[int]]
 ) -> None:
     """Copies an output group's feature values into the corresponding matrix columns."""
     pairs = [
-        (index, number)
-        for number, output in enumerate(group.outputs)
-        for index in columns_of.get(output, ())
+        (index, value_index)
+        for value_index, output in enumerate(group.outputs)
+        for index in columns_by_output.get(output, ())
     ]
     if not pairs:
         return
-    indexes, numbers = zip(*pairs, strict=True)
+    column_indexes, value_indexes = zip(*pairs, strict=True)
     rows = [values for values, *_ in group.entities]
-    if numbers != tuple(range(len(group.outputs))):
-        rows = [[values[number] for number in numbers] for values in rows]
-    matrix[:, indexes] = matrix_of_rows(rows)[group.places]
+    if value_indexes != tuple(range(len(group.outputs))):
+        rows = [[values[value_index] for value_index in value_indexes] for values in rows]
+    matrix[:, column_indexes] = matrix_of_rows(rows)[group.places]

@@ -38,16 +38,16 @@ def resident_bytes(package: Package) -> int:
     """
     process, copies = psutil.Process(), list[tuple[PrepareRows, Runtime]]()
     release_memory()
-    before = after = process.memory_info().rss
-    while len(copies) < _MAX_COPIES and after - before < _TARGET_BYTES:
-        copy = load_package(package.path, package.digest)
-        runtime = copy.open_runtime()
-        copy.warm(runtime)
+    rss_before = rss_after = process.memory_info().rss
+    while len(copies) < _MAX_COPIES and rss_after - rss_before < _TARGET_BYTES:
+        package_copy = load_package(package.path, package.digest)
+        runtime = package_copy.open_runtime()
+        package_copy.warm(runtime)
         if runtime.is_apart:
             return runtime.own_bytes()
-        copies.append((copy.prepare, runtime))
-        after = process.memory_info().rss
-    return max((after - before) // len(copies), _MIN_BYTES)
+        copies.append((package_copy.prepare, runtime))
+        rss_after = process.memory_info().rss
+    return max((rss_after - rss_before) // len(copies), _MIN_BYTES)
 
 
 def profile_of(package: Package) -> dict[str, float]:

@@ -69,7 +69,7 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         flavor = next((name for name in _FILES if name in flavors), None)
         file = None if flavor is None else folder / str(flavors[flavor][_FILES[flavor]])
         settings = None if flavor is None else _parse_settings(metadata, flavor)
-        code = None if flavor is None else flavors[flavor].get("code")
+        code_folder = None if flavor is None else flavors[flavor].get("code")
     except FileNotFoundError:
         raise BadInput(
             f"{folder} is not an MLflow model folder",
@@ -90,7 +90,11 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         return Path(zip_path).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} references a file outside of its folder")
-    modules = _code_files(folder, str(code)) if code and file.suffix not in _DATA_SUFFIXES else {}
+    modules = (
+        _code_files(folder, str(code_folder))
+        if code_folder and file.suffix not in _DATA_SUFFIXES
+        else {}
+    )
     settings = replace(settings, has_code=bool(modules))
     if settings == MlflowSettings() or not file.is_file():
         return file
@@ -121,9 +125,9 @@ def _check_layout(metadata: Any) -> None:
         raise ValueError("the signature must contain JSON lists of columns or tensors") from None
 
 
-def _code_files(folder: Path, code: str) -> dict[str, Path]:
+def _code_files(folder: Path, code_folder: str) -> dict[str, Path]:
     """Returns the files in a model's code folder, keyed by relative path."""
-    root = folder / code
+    root = folder / code_folder
     if folder.resolve() not in root.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} references code outside of its folder")
     return {
@@ -155,7 +159,7 @@ def _parse_settings(metadata: Mapping[str, Any], flavor: str) -> MlflowSettings 
         return MlflowSettings(columns, types, method, outputs=outputs)
     model_class = metadata["flavors"][flavor].get("model_class", "xgboost.core.Booster")
     defaults = {
-        each["name"]: each["default"] for each in json.loads(signature.get("params") or "[]")
+        param["name"]: param["default"] for param in json.loads(signature.get("params") or "[]")
     }
     start, end = defaults.pop("iteration_range", None) or (0, 0)
     if start or any(map(defaults.get, _XGBOOST_OPTIONS)) or not model_class.startswith("xgboost."):
@@ -198,10 +202,10 @@ def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
                 raise ValueError(f"{model.name} is not a data-only format")
             with archive.open(_MODEL) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
-            code = [name for name in archive.namelist() if name.startswith(f"{CODE}/")]
-            if code and file.suffix == _DATA_ARCHIVE:
+            code_files = [name for name in archive.namelist() if name.startswith(f"{CODE}/")]
+            if code_files and file.suffix == _DATA_ARCHIVE:
                 raise ValueError("a data-only archive must not contain code")
-            archive.extractall(folder, code)
+            archive.extractall(folder, code_files)
             rounds = metadata.get("rounds")  # clients of earlier releases send only the columns
             return model, MlflowSettings(
                 tuple(map(str, metadata["columns"])),
@@ -209,7 +213,7 @@ def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
                 str(metadata.get("method", "predict")),
                 None if rounds is None else int(rounds),
                 tuple(map(str, metadata.get("outputs", ()))),
-                bool(code),
+                bool(code_files),
             )
     except (
         BadZipFile,

@@ -88,8 +88,8 @@ class InputColumn:
 
 def graph_inputs(graph: Any) -> list[Any]:
     """Returns a graph's inputs, excluding initializers."""
-    constant = {tensor.name for tensor in graph.initializer}
-    return [entry for entry in graph.input if entry.name not in constant]
+    initializer_names = {tensor.name for tensor in graph.initializer}
+    return [entry for entry in graph.input if entry.name not in initializer_names]
 
 
 def named_inputs(content: bytes) -> list[str]:
@@ -118,8 +118,10 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
         return []
     inputs = graph_inputs(graph)
     names = {entry.name: _column_names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
-    texts = _collect_vocabularies(graph, {e.name: names[e.name] for e in inputs if _is_text(e)})
-    floats = {
+    vocabularies = _collect_vocabularies(
+        graph, {e.name: names[e.name] for e in inputs if _is_text(e)}
+    )
+    float_cast_types = {
         e.name: _float_cast_type(graph, e.name)
         for e in inputs
         if _element_type(e) in _WIDE_INTEGERS
@@ -128,8 +130,8 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
         InputColumn(
             name,
             _element_type(entry),
-            tuple(sorted(texts[name])) if _is_text(entry) else None,
-            floats.get(entry.name, ""),
+            tuple(sorted(vocabularies[name])) if _is_text(entry) else None,
+            float_cast_types.get(entry.name, ""),
         )
         for entry in inputs
         for name in names[entry.name]
@@ -139,19 +141,25 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
 def fills_empty_texts(content: bytes) -> bool:
     """Returns whether the model appears to impute "" as a missing string."""
     graph = onnx.load_model_from_string(content).graph
-    attributes = [each for node in graph.node for each in node.attribute]
-    lists = [each.strings for each in attributes if each.name == "keys_strings"]
-    lists += [tensor.string_data for tensor in (*graph.initializer, *(a.t for a in attributes))]
-    return any(list(texts) == [b""] for texts in lists)
+    attributes = [attr for node in graph.node for attr in node.attribute]
+    string_lists = [attr.strings for attr in attributes if attr.name == "keys_strings"]
+    string_lists += [
+        tensor.string_data for tensor in (*graph.initializer, *(a.t for a in attributes))
+    ]
+    return any(list(strings) == [b""] for strings in string_lists)
 
 
 def with_one_input(
-    content: bytes, width: int, missing: Mapping[str, str] | None = None, *, is_exact: bool = False
+    content: bytes,
+    width: int,
+    missing_markers: Mapping[str, str] | None = None,
+    *,
+    is_exact: bool = False,
 ) -> bytes:
     """Rewrites a model to read a single matrix: float64 if ``is_exact``, otherwise float32.
 
-    ``missing`` maps columns to their placeholder for missing strings. Corrupt models, and models
-    that already read one float32 matrix, are returned unchanged.
+    ``missing_markers`` maps columns to their placeholder for missing strings. Corrupt models, and
+    models that already read one float32 matrix, are returned unchanged.
     """
     columns = input_columns(content, width)
     if not columns:
@@ -160,17 +168,17 @@ def with_one_input(
     graph, inputs = model.graph, graph_inputs(model.graph)
     if len(inputs) == 1 and columns[0].is_float32 and len(_shape(inputs[0])) != 1:
         return content
-    builder, remaining = _InputBuilder(graph, is_exact), list(enumerate(columns))
+    builder, remaining_columns = _InputBuilder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
         count = len(_column_names(entry, len(columns) if len(inputs) == 1 else 1))
-        builder.feed(entry, remaining[:count], missing or {})
-        del remaining[:count]
+        builder.feed(entry, remaining_columns[:count], missing_markers or {})
+        del remaining_columns[:count]
     kind = TensorProto.DOUBLE if is_exact else TensorProto.FLOAT
-    matrix = helper.make_tensor_value_info(_MATRIX, kind, [None, len(columns)])
-    others = [entry for entry in graph.input if entry not in inputs]
+    matrix_input = helper.make_tensor_value_info(_MATRIX, kind, [None, len(columns)])
+    initializer_inputs = [entry for entry in graph.input if entry not in inputs]
     nodes = [*builder.nodes, *graph.node]
     del graph.input[:], graph.node[:]
-    graph.input.extend([matrix, *others])
+    graph.input.extend([matrix_input, *initializer_inputs])
     graph.node.extend(nodes)
     require_opset(model)
     return bytes(model.SerializeToString())
@@ -194,31 +202,40 @@ class _InputBuilder:
         self._dtype = np.dtype(np.float64 if is_exact else np.float32)
 
     def feed(
-        self, entry: Any, columns: Sequence[tuple[int, InputColumn]], missing: Mapping[str, str]
+        self,
+        graph_input: Any,
+        columns: Sequence[tuple[int, InputColumn]],
+        missing_markers: Mapping[str, str],
     ) -> None:
         """Adds the nodes that build a graph input from (matrix index, column) pairs."""
-        is_flat = len(_shape(entry)) == 1
-        if not _is_text(entry):
+        is_flat = len(_shape(graph_input)) == 1
+        if not _is_text(graph_input):
             values = self._gather([index for index, _ in columns], is_flat)
             if columns[0][1].read_as:
                 values = self._cap(values, np.iinfo(columns[0][1].dtype).max)
             self.nodes.append(
-                helper.make_node("Cast", [values], [entry.name], to=_element_type(entry))
+                helper.make_node(
+                    "Cast", [values], [graph_input.name], to=_element_type(graph_input)
+                )
             )
             return
-        texts = []
+        string_tensors = []
         for index, column in columns:
-            table = [*(column.texts or ()), UNSEEN, missing.get(column.name, "")]
+            table = [*(column.texts or ()), UNSEEN, missing_markers.get(column.name, "")]
             code = self._node("Cast", self._gather([index], is_flat), to=TensorProto.FLOAT)
-            last = self._constant(np.array(len(table) - 1, np.float32))
-            code = self._node("Where", self._node("IsNaN", code), last, code)
+            last_code = self._constant(np.array(len(table) - 1, np.float32))
+            code = self._node("Where", self._node("IsNaN", code), last_code, code)
             code = self._node("Cast", code, to=TensorProto.INT64)
-            texts.append(self._node("Gather", self._constant(np.array(table, object)), code))
-        self.nodes.append(helper.make_node("Concat", texts, [entry.name], axis=0 if is_flat else 1))
+            string_tensors.append(
+                self._node("Gather", self._constant(np.array(table, object)), code)
+            )
+        self.nodes.append(
+            helper.make_node("Concat", string_tensors, [graph_input.name], axis=0 if is_flat else 1)
+        )
 
-    def _cap(self, values: str, largest: int) -> str:
+    def _cap(self, values: str, max_value: int) -> str:
         """Clips values so that float rounding cannot overflow the integer type."""
-        overflow, zero = np.array([largest + 1.0, 0.0], self._dtype)
+        overflow, zero = np.array([max_value + 1.0, 0.0], self._dtype)
         limit = self._constant(np.array(np.nextafter(overflow, zero)))
         return self._node("Where", self._node("Greater", values, limit), limit, values)
 
@@ -239,19 +256,19 @@ class _InputBuilder:
 
 def _float_cast_type(graph: Any, name: str) -> str:
     """Returns the widest float type an integer input is cast to, or "" if used uncast."""
-    copies, dtype = {name}, "float32"
+    aliases, dtype = {name}, "float32"
     for node in graph.node:
-        if copies.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
+        if aliases.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
             continue
-        target = next((each.i for each in node.attribute if each.name == "to"), None)
-        is_copy = node.op_type in _PASSTHROUGH_OPS and copies.isdisjoint(node.input[1:])
-        if is_copy or node.op_type == "Concat":
-            copies.update(node.output)
+        target = next((attr.i for attr in node.attribute if attr.name == "to"), None)
+        is_passthrough = node.op_type in _PASSTHROUGH_OPS and aliases.isdisjoint(node.input[1:])
+        if is_passthrough or node.op_type == "Concat":
+            aliases.update(node.output)
         elif node.op_type != "Cast" or target not in _FLOATS:
             return ""
         elif target == TensorProto.DOUBLE:
             dtype = "float64"
-    return dtype if copies.isdisjoint(each.name for each in graph.output) else ""
+    return dtype if aliases.isdisjoint(attr.name for attr in graph.output) else ""
 
 
 def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
@@ -270,7 +287,7 @@ def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> di
             continue
         columns, attributes = (
             set().union(*input_sources),
-            {each.name: each for each in node.attribute},
+            {attr.name: attr for attr in node.attribute},
         )
         is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
         if is_cast or node.op_type in _TEXT_PARSING_OPS:
@@ -279,14 +296,14 @@ def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> di
                 f"{node.op_type}, but string inputs to ONNX models must be categories",
                 PICKLE_HINT,
             )
-        lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]
-        lists += [constants[name].string_data for name in node.input if name in constants]
+        string_lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]
+        string_lists += [constants[name].string_data for name in node.input if name in constants]
         for column in columns:
-            vocabulary[column].update(text.decode() for texts in lists for text in texts)
+            vocabulary[column].update(text.decode() for strings in string_lists for text in strings)
         is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
         if not is_encoder and node.op_type not in ("Equal", "Shape"):
-            parts = _trace_columns(node, input_sources, constants) or [columns]
-            sources |= dict.fromkeys(node.output, parts)
+            output_sources = _trace_columns(node, input_sources, constants) or [columns]
+            sources |= dict.fromkeys(node.output, output_sources)
     return vocabulary
 
 
@@ -294,31 +311,37 @@ def _trace_columns(
     node: Any, input_sources: list[set[str]], constants: Mapping[str, Any]
 ) -> list[set[str]]:
     """Traces a node's output columns back to input columns. Returns [] if unknown."""
-    is_by_column = any(each.name == "axis" and each.i in (1, -1) for each in node.attribute)
-    if node.op_type == "Identity" or (node.op_type == "Concat" and is_by_column):
+    is_column_axis = any(attr.name == "axis" and attr.i in (1, -1) for attr in node.attribute)
+    if node.op_type == "Identity" or (node.op_type == "Concat" and is_column_axis):
         return input_sources if all(len(part) == 1 for part in input_sources) else []
-    selects = node.op_type == "ArrayFeatureExtractor" or (node.op_type == "Gather" and is_by_column)
-    if selects and node.input[1] in constants:
+    selects_columns = node.op_type == "ArrayFeatureExtractor" or (
+        node.op_type == "Gather" and is_column_axis
+    )
+    if selects_columns and node.input[1] in constants:
         indexes = numpy_helper.to_array(constants[node.input[1]]).ravel().tolist()
         if all(0 <= index < len(input_sources) for index in indexes):
             return [input_sources[index] for index in indexes]
     return []
 
 
-def _column_names(entry: Any, default: int) -> list[str]:
-    """Returns an input's column names, assuming ``default`` columns if it declares no width."""
-    sizes = _shape(entry)
-    width = 1 if len(sizes) == 1 else (sizes[1] if sizes else 0) or default
-    return [entry.name] if width == 1 else [f"{entry.name}[{item}]" for item in range(width)]
+def _column_names(graph_input: Any, default_width: int) -> list[str]:
+    """Returns an input's column names, assuming ``default_width`` columns if it declares none."""
+    shape = _shape(graph_input)
+    width = 1 if len(shape) == 1 else (shape[1] if shape else 0) or default_width
+    return (
+        [graph_input.name]
+        if width == 1
+        else [f"{graph_input.name}[{index}]" for index in range(width)]
+    )
 
 
-def _shape(entry: Any) -> list[int]:
-    return [size.dim_value for size in entry.type.tensor_type.shape.dim]
+def _shape(graph_input: Any) -> list[int]:
+    return [size.dim_value for size in graph_input.type.tensor_type.shape.dim]
 
 
-def _element_type(entry: Any) -> int:
-    return int(entry.type.tensor_type.elem_type)
+def _element_type(graph_input: Any) -> int:
+    return int(graph_input.type.tensor_type.elem_type)
 
 
-def _is_text(entry: Any) -> bool:
-    return bool(_element_type(entry) == TensorProto.STRING)
+def _is_text(graph_input: Any) -> bool:
+    return bool(_element_type(graph_input) == TensorProto.STRING)

@@ -50,7 +50,7 @@ def _find_labels(graph: Any) -> list[Any]:
 
 def output_names(content: bytes) -> list[str]:
     """Returns a model's output names."""
-    return [each.name for each in onnx.load_model_from_string(content).graph.output]
+    return [output.name for output in onnx.load_model_from_string(content).graph.output]
 
 
 def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> list[str]:
@@ -61,33 +61,35 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
     """
     graph = onnx.load_model_from_string(content).graph
     if options.chosen:
-        chosen_outputs([each.name for each in graph.output], options)
+        chosen_outputs([graph_output.name for graph_output in graph.output], options)
         if len(options.chosen) not in (1, len(answer.names)):
-            raise unmatched_outputs_error([each.name for each in graph.output], answer)
+            raise unmatched_outputs_error(
+                [graph_output.name for graph_output in graph.output], answer
+            )
         check_chosen_levels(answer, options)
         return list(options.chosen)
-    maps = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
+    zipmap_outputs = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
     widths = {
-        each.name: _width(each)
-        for each in graph.output
-        if each.name in maps or each.type.tensor_type.elem_type in _FLOATS
+        graph_output.name: _width(graph_output)
+        for graph_output in graph.output
+        if graph_output.name in zipmap_outputs or graph_output.type.tensor_type.elem_type in _FLOATS
     }
     # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
     labels = [str(label) for label in _find_labels(graph)]
-    by_class = [name for label in labels for name in widths if name[1:] == label]
-    if by_class and len(by_class) == len(labels):
-        return by_class
-    parts = len(answer.names) or answer.width or 1
+    per_class_outputs = [name for label in labels for name in widths if name[1:] == label]
+    if per_class_outputs and len(per_class_outputs) == len(labels):
+        return per_class_outputs
+    expected_width = len(answer.names) or answer.width or 1
     columns = [name for name, width in widths.items() if width <= 1]
     if (
         answer.names
-        and len(columns) >= parts
+        and len(columns) >= expected_width
         and (indexes := match_outputs(columns, answer, options))
     ):
         return [columns[index] for index in indexes]
-    if answer.kind == "quantiles" and len(columns) == len(widths) == parts:
+    if answer.kind == "quantiles" and len(columns) == len(widths) == expected_width:
         return columns  # their order cannot be wrong, because quantiles are sorted
-    valid_widths = {0, parts, *((2, len(labels)) if answer.kind == "probability" else ())}
+    valid_widths = {0, expected_width, *((2, len(labels)) if answer.kind == "probability" else ())}
     names = [name for name, width in widths.items() if width in valid_widths] or list(widths)
     if names and not (indexes := main_output(names, answer, options)):
         raise unmatched_outputs_error(list(widths), answer)
@@ -100,11 +102,11 @@ def served_classes(
     """Returns the class labels of the served outputs, or an empty sequence if unnamed."""
     graph = onnx.load_model_from_string(content).graph
     labels = _find_labels(graph)
-    is_by_class = [name[1:] for name in outputs] == [str(label) for label in labels]
-    if len(outputs) > 1 and (options.chosen or not is_by_class):
+    has_output_per_class = [name[1:] for name in outputs] == [str(label) for label in labels]
+    if len(outputs) > 1 and (options.chosen or not has_output_per_class):
         return answer.names if answer.kind == "classes" else ()
-    is_one_number = [_width(each) for each in graph.output if each.name in outputs] == [1]
-    if is_one_number and (options.chosen or match_label_outputs(outputs, answer, options)):
+    is_scalar = [_width(output) for output in graph.output if output.name in outputs] == [1]
+    if is_scalar and (options.chosen or match_label_outputs(outputs, answer, options)):
         return ()
     return labels
 
@@ -125,13 +127,13 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
     graph = model.graph
     names = [each.name for each in graph.output]
     _remove_maps(graph)
-    scores = [graph.output[names.index(name)].name for name in outputs]
-    if len(scores) > 1:
-        _concat_outputs(model, scores)
-    elif scores:
-        ordered = sorted(graph.output, key=lambda output: output.name == scores[0])
+    score_outputs = [graph.output[names.index(name)].name for name in outputs]
+    if len(score_outputs) > 1:
+        _concat_outputs(model, score_outputs)
+    elif score_outputs:
+        sorted_outputs = sorted(graph.output, key=lambda output: output.name == score_outputs[0])
         del graph.output[:]
-        graph.output.extend(ordered)
+        graph.output.extend(sorted_outputs)
     elif answer.kind in ("probability", "classes"):
         raise DamagedData(
             "it returns classes, but not their probabilities",
@@ -164,17 +166,20 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
     return bytes(model.SerializeToString())
 
 
-def with_fill(content: bytes, fill: Sequence[float]) -> bytes:
+def with_fill(content: bytes, fill_values: Sequence[float]) -> bytes:
     """Prepends a node that replaces each column's missing values."""
     model = onnx.load_model_from_string(content)
     graph = model.graph
-    (matrix,) = (entry.name for entry in graph_inputs(graph))
+    (input_name,) = (entry.name for entry in graph_inputs(graph))
     for node in graph.node:
         for index, name in enumerate(node.input):
-            if name == matrix:
+            if name == input_name:
                 node.input[index] = _FILLED
-    values = {"imputed_value_floats": list(map(float, fill)), "replaced_value_float": float("nan")}
-    imputer = helper.make_node("Imputer", [matrix], [_FILLED], domain=_ML, **values)
+    values = {
+        "imputed_value_floats": list(map(float, fill_values)),
+        "replaced_value_float": float("nan"),
+    }
+    imputer = helper.make_node("Imputer", [input_name], [_FILLED], domain=_ML, **values)
     graph.node.insert(0, imputer)
     if all(opset.domain != _ML for opset in model.opset_import):
         model.opset_import.append(helper.make_opsetid(_ML, 1))
@@ -200,9 +205,12 @@ def _remove_maps(graph: Any) -> None:
 def _concat_outputs(model: Any, outputs: Sequence[str]) -> None:
     """Concatenates the given outputs column-wise into the model's last output."""
     column = _constant(model.graph, np.array([-1, 1], np.int64))
-    floats = [_append_node(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
+    float_outputs = [_append_node(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
     _append_node(
-        model, "Concat", [_append_node(model, "Reshape", [name, column]) for name in floats], axis=1
+        model,
+        "Concat",
+        [_append_node(model, "Reshape", [name, column]) for name in float_outputs],
+        axis=1,
     )
 
 

@@ -97,10 +97,12 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
         return indexes
     if answer.is_single:
         return main_output(names, answer, options)
-    aliases = {part: label.name for part, label in options.labels.items() if isinstance(label, Col)}
-    for parts in (answer.names, [aliases.get(part, part) for part in answer.names]):
-        matches = [find_column(part, names) for part in parts]
-        if len(set(matches) - {None}) == len(parts):
+    aliases = {
+        target: label.name for target, label in options.labels.items() if isinstance(label, Col)
+    }
+    for targets in (answer.names, [aliases.get(target, target) for target in answer.names]):
+        matches = [find_column(target, names) for target in targets]
+        if len(set(matches) - {None}) == len(targets):
             return tuple(index for index in matches if index is not None)
     return ()
 
@@ -117,7 +119,7 @@ def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) ->
     if answer.kind in ("probability", "classes"):
         indexes = [i for i in indexes if _is_probability(names[i])] or indexes
     candidates.append([i for i in indexes if not subjects[i]])
-    return next((tuple(each) for each in candidates if len(each) == 1), ())
+    return next((tuple(matches) for matches in candidates if len(matches) == 1), ())
 
 
 def unmatched_outputs_error(names: Sequence[str], answer: Answer) -> BadInput:
@@ -144,8 +146,8 @@ def check_positive_output(
     The name alone proves nothing: ``p_chargeback`` may well be the probability of fraud.
     """
     subject = _strip_generic_words(name)
-    is_other = bool(subject) and not match_label_outputs([name], Answer(), options)
-    if is_other and _is_probability(name) and is_reversed(scores, labels):
+    is_other_class = bool(subject) and not match_label_outputs([name], Answer(), options)
+    if is_other_class and _is_probability(name) and is_reversed(scores, labels):
         raise BadInput(
             f"model output {name} is lower for positive rows than for negative rows, so it "
             "appears to be the probability of another class",
@@ -157,7 +159,7 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
     """Returns a note on which outputs are served, and on targets matched by position."""
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
-        descriptions = (name if name == part else f"{name} as {part}" for name, part in pairs)
+        descriptions = (name if name == target else f"{name} as {target}" for name, target in pairs)
         return f"serving model outputs {join_names(descriptions)}"
     remarks = [f"serving model output {name}" for name in names]
     if answer.kind == "values" and not answer.is_single:
@@ -204,12 +206,14 @@ def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOpt
         for spellings in (names, subjects):
             # With a label like col("paid") == 0, classes 0 and 1 may be those of the label itself.
             is_binary = {*map(class_key, spellings)} <= {"0", "1"}
-            if not is_binary and (positive := true_classes(label, spellings)):
-                return positive
+            if not is_binary and (positive_indexes := true_classes(label, spellings)):
+                return positive_indexes
     targets = [name for name in (target, label.name if isinstance(label, Col) else "") if name]
-    exact = [index for index, name in enumerate(names) if name in targets]
-    similar = {*map(_strip_generic_words, targets)} - {""}
-    return exact or [index for index, subject in enumerate(subjects) if subject in similar]
+    exact_matches = [index for index, name in enumerate(names) if name in targets]
+    target_subjects = {*map(_strip_generic_words, targets)} - {""}
+    return exact_matches or [
+        index for index, subject in enumerate(subjects) if subject in target_subjects
+    ]
 
 
 def _is_positive_name(name: str, options: OutputOptions) -> bool:
@@ -238,15 +242,15 @@ def _strip_generic_words(name: str) -> str:
 
 def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     """Returns the output index of each family quantile. Raises BadInput if the levels differ."""
-    texts = _level_texts(names)
-    start = int(texts[0]) if texts[0].isdecimal() else 0
-    is_sequential = texts == [str(start + index) for index in range(len(names))]
+    level_strings = _level_texts(names)
+    start = int(level_strings[0]) if level_strings[0].isdecimal() else 0
+    is_sequential = level_strings == [str(start + index) for index in range(len(names))]
     if is_sequential and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
         return ()
-    if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
+    if any(level_strings.count(text) > 1 for text in level_strings if text):  # lower_0.8, upper_0.8
         return ()
     family_levels = [round(float(name), 6) for name in answer.names]
-    candidates = [[_parse_level(text, parse) for text in texts] for parse in _LEVEL_PARSERS]
+    candidates = [[_parse_level(text, parse) for text in level_strings] for parse in _LEVEL_PARSERS]
     for levels in candidates:
         if all(levels.count(level) == 1 for level in family_levels):
             return tuple(map(levels.index, family_levels))
@@ -261,13 +265,13 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
 
 def _level_texts(names: Sequence[str]) -> list[str]:
     """Extracts the quantile level from each name as a string, or "" if there is none."""
-    texts = [_level_text(name) for name in names]
+    level_strings = [_level_text(name) for name in names]
     # Any numbers are percentiles if they lie around the median, as in price_25 and price_75.
     numbers = ["".join(re.findall(r"\d+", name)[-1:]) for name in names]
     values = sorted(int(number) for number in numbers if number)
     if len(set(values)) > 1 and (values[0] + values[-1] == 100 or 50 in values):
-        return [text or number for text, number in zip(texts, numbers, strict=True)]
-    return texts
+        return [text or number for text, number in zip(level_strings, numbers, strict=True)]
+    return level_strings
 
 
 def _level_text(name: str) -> str:

@@ -99,9 +99,11 @@ class Package:
 
         Uses an all-null row, or a sample row for custom code, which may reject missing values.
         """
-        empty = [(None,) * len(self.plan.outputs)]
+        null_rows = [(None,) * len(self.plan.outputs)]
         row = self.prepare(
-            to_serving_rows(self.plan, self.samples().slice(0, 1)) if self.has_own_code else empty
+            to_serving_rows(self.plan, self.samples().slice(0, 1))
+            if self.has_own_code
+            else null_rows
         )
         runtime.predict(row)
         return row
@@ -115,8 +117,8 @@ def load_package(path: Path, expect_digest: str) -> Package:
     """
     if not path.is_dir():
         raise NotFound(f"package not found at {path}", "Check whether the artifacts were moved.")
-    is_part = "/" in expect_digest
-    digest = f"{tree_digest(path.parent)}/{path.name}" if is_part else tree_digest(path)
+    is_nested = "/" in expect_digest
+    digest = f"{tree_digest(path.parent)}/{path.name}" if is_nested else tree_digest(path)
     if digest != expect_digest:
         raise DamagedData(
             f"the package at {path} is not the one that was registered "
@@ -127,15 +129,15 @@ def load_package(path: Path, expect_digest: str) -> Package:
     prepare_table = compiler_for(manifest.framework)(manifest.plan, manifest.columns)
     if manifest.framework == "python":
         prepare_rows = compile_value_rows(manifest.plan, manifest.columns)
-        prepare_many = row_wise_converter(prepare_rows)
+        prepare_batch = row_wise_converter(prepare_rows)
     else:
         prepare_rows = compile_rows(manifest.plan, manifest.columns)
-        prepare_many = compile_many(manifest.plan, manifest.columns, prepare_rows)
+        prepare_batch = compile_many(manifest.plan, manifest.columns, prepare_rows)
     if any(column.conversion for column in manifest.columns):
         prepare_table = with_table_checks(manifest.plan, manifest.columns, prepare_table)
         prepare_rows = with_row_checks(manifest.plan, manifest.columns, prepare_rows)
-        prepare_many = row_wise_converter(prepare_rows)
-    return Package(path, digest, manifest, prepare_rows, prepare_table, prepare_many)
+        prepare_batch = row_wise_converter(prepare_rows)
+    return Package(path, digest, manifest, prepare_rows, prepare_table, prepare_batch)
 
 
 def compiler_for(

@@ -40,37 +40,44 @@ def decide_parity(
     reproduce the library's scores, also on extreme rows. Otherwise their file is removed.
     """
     sizes = categories or [0] * samples.shape[1]
-    trees, content = folder / FILES["trees"], (folder / FILES[kind]).read_bytes()
+    trees_path, content = folder / FILES["trees"], (folder / FILES[kind]).read_bytes()
     try:
         if kind == "lightgbm":
             forest = lightgbm_trees.forest_of(content, sizes)
         else:
             forest = xgboost_trees.parse_forest(read_ubjson(content), sizes)
-        trees.write_bytes(flatten(forest, samples.shape[1]))
+        trees_path.write_bytes(flatten(forest, samples.shape[1]))
     except DamagedData as error:
         # The message is stored in the manifest, so rewording it changes package digests.
         return Parity(kind, 0, None, error.what)
-    native, arrays = (open_runtime(each, folder) for each in (kind, "trees"))
+    native_runtime, array_runtime = (
+        open_runtime(runtime_kind, folder) for runtime_kind in (kind, "trees")
+    )
 
     def compare(rows: Matrix) -> Parity:
-        max_difference = difference(native.predict(rows), arrays.predict(rows), forest.transform)
+        max_difference = difference(
+            native_runtime.predict(rows), array_runtime.predict(rows), forest.transform
+        )
         if max_difference <= TOLERANCE:
             return Parity("trees", len(rows), max_difference)
-        finite = max_difference if np.isfinite(max_difference) else None
+        finite_difference = max_difference if np.isfinite(max_difference) else None
         return Parity(
-            kind, len(rows), finite, f"the arrays of its trees differ by {max_difference:.2g}"
+            kind,
+            len(rows),
+            finite_difference,
+            f"the arrays of its trees differ by {max_difference:.2g}",
         )
 
     # The result is part of a package's digest, so the stricter check is recorded only if it
     # fails. Otherwise versions of earlier releases could not be rebuilt.
     parity = compare(with_edge_cases(samples, sizes, _EDGE_CASE_ROWS))
-    extra = np.concatenate(
+    extra_rows = np.concatenate(
         [with_edge_cases(samples, sizes), _threshold_rows(forest, samples, sizes)]
     )
-    if parity.served == "trees" and (strict_parity := compare(extra)).served != "trees":
+    if parity.served == "trees" and (strict_parity := compare(extra_rows)).served != "trees":
         parity = strict_parity
     if parity.served != "trees":
-        trees.unlink()
+        trees_path.unlink()
     return parity
 
 
@@ -124,12 +131,12 @@ def with_edge_cases(samples: Matrix, categories: Sequence[int] = (), count: int 
         rng.shuffle(column)
     rows[rng.random(rows.shape) < 0.2] = np.nan
     extremes = np.array([np.nan, 0.0, -1.0, 1.0, 3e38, -3e38], dtype=np.float32)
-    constant = np.repeat(extremes[:, None], samples.shape[1], axis=1)
+    constant_rows = np.repeat(extremes[:, None], samples.shape[1], axis=1)
     for index, size in enumerate(categories):
         if size:
             rows[:, index] = np.resize(np.append(np.arange(size), np.nan), len(rows))
-            constant[:, index] = np.nan
-    return np.concatenate([samples, rows, constant])
+            constant_rows[:, index] = np.nan
+    return np.concatenate([samples, rows, constant_rows])
 
 
 def _threshold_rows(forest: Forest, samples: Matrix, categories: Sequence[int]) -> Matrix:

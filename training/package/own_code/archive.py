@@ -64,6 +64,6 @@ def read_metadata(path: Path) -> Mapping[str, Any]:
         raise DamagedData(f"{path.name} cannot be read: {error}") from error
     if any(name.is_absolute() or ".." in name.parts for name in names):
         raise DamagedData(f"{path.name} contains paths outside the archive")
-    if missing := sorted(_REQUIRED_FIELDS - metadata.keys()):
-        raise DamagedData(f"{path.name} is missing the metadata field {missing[0]}")
+    if missing_fields := sorted(_REQUIRED_FIELDS - metadata.keys()):
+        raise DamagedData(f"{path.name} is missing the metadata field {missing_fields[0]}")
     return metadata

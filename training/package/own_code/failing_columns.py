@@ -24,8 +24,8 @@ def failing_values(
     """
     with suppress(ProcessEnded):
         while len(rows) > 1:
-            half = len(rows) // 2
-            rows = rows[:half] if _fails(runtime, rows[:half]) else rows[half:]
+            midpoint = len(rows) // 2
+            rows = rows[:midpoint] if _fails(runtime, rows[:midpoint]) else rows[midpoint:]
         if len(rows) and _fails(runtime, rows):
             return [
                 f"a {'missing ' if rows[0, index] is None else ''}value in {columns[index].name}"

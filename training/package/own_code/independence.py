@@ -57,12 +57,16 @@ def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
 
 def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
     """Yields alternative batches of the rows as (description, indexes, failure hint)."""
-    shuffled = np.random.default_rng(0).permutation(len(rows))
-    yield "when the rows are shuffled", shuffled, _ORDER_HINT
-    for index in shuffled[:_SINGLE_ROWS]:
+    shuffled_indexes = np.random.default_rng(0).permutation(len(rows))
+    yield "when the rows are shuffled", shuffled_indexes, _ORDER_HINT
+    for index in shuffled_indexes[:_SINGLE_ROWS]:
         yield "when the row is scored alone", np.array([index]), _INDEPENDENCE_HINT
-    yield "when the row is scored with different rows", shuffled[-_ROWS:], _INDEPENDENCE_HINT
-    yield "when rows are repeated", np.tile(shuffled[:_SINGLE_ROWS], 2), _INDEPENDENCE_HINT
+    yield (
+        "when the row is scored with different rows",
+        shuffled_indexes[-_ROWS:],
+        _INDEPENDENCE_HINT,
+    )
+    yield "when rows are repeated", np.tile(shuffled_indexes[:_SINGLE_ROWS], 2), _INDEPENDENCE_HINT
 
 
 def _with_missing_values(rows: Matrix) -> Matrix:
@@ -74,11 +78,11 @@ def _with_missing_values(rows: Matrix) -> Matrix:
 
 
 def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:
-    differs = ~scores_match(scores, expected)
-    if differs.any():
+    mismatches = ~scores_match(scores, expected)
+    if mismatches.any():
         raise BadInput(
-            f"the model's prediction for a row depends on its batch: {expected[differs][0]:.4g} "
-            f"becomes {scores[differs][0]:.4g} {scenario}",
+            f"the model's prediction for a row depends on its batch: {expected[mismatches][0]:.4g} "
+            f"becomes {scores[mismatches][0]:.4g} {scenario}",
             hint,
         )
 

@@ -40,18 +40,20 @@ _PR_SET_PDEATHSIG = 1
 MESSAGE_SIZES = struct.Struct("<QQ")
 
 
-def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
+def frame_of(
+    columns: Mapping[str, str], numbers: Any, other_columns: Mapping[str, Sequence[Any]]
+) -> Any:
     """Builds a model's input data frame, with NaN for missing values.
 
     ``columns`` maps column names to kinds. ``numbers`` is a float64 matrix of the numeric columns,
-    and ``others`` contains the remaining columns by name.
+    and ``other_columns`` contains the remaining columns by name.
     """
     names = _column_index(*columns)
-    if not others:
+    if not other_columns:
         return pd.DataFrame(numbers, columns=names, copy=False)
     positions = iter(range(len(columns)))
     values = {
-        index: numbers[:, next(positions)] if kind == NUMBER else _column(others[name], kind)
+        index: numbers[:, next(positions)] if kind == NUMBER else _column(other_columns[name], kind)
         for index, (name, kind) in enumerate(columns.items())
     }
     frame = pd.DataFrame(values, copy=False)
@@ -119,14 +121,16 @@ class Predictor:
         scores, index = self._call_model(numbers, others)
         if index is None:
             return scores
-        aligned = scores[np.argsort(index)]
+        aligned_scores = scores[np.argsort(index)]
         if self._follows_index is None:
-            self._probe_index(numbers, others, scores, aligned)
-        return scores if self._follows_index is False else aligned
+            self._probe_index(numbers, others, scores, aligned_scores)
+        return scores if self._follows_index is False else aligned_scores
 
-    def _call_model(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
+    def _call_model(
+        self, numbers: Any, other_columns: Mapping[str, Sequence[Any]]
+    ) -> tuple[Any, Any]:
         """Calls the model and returns its scores, plus their index if the rows were reordered."""
-        result = self._model.predict(frame_of(self._columns, numbers.copy(), others))
+        result = self._model.predict(frame_of(self._columns, numbers.copy(), other_columns))
         try:
             return self._read(_to_pandas(result), len(numbers))
         except (IndexError, KeyError, TypeError, ValueError) as error:
@@ -137,7 +141,7 @@ class Predictor:
                 f"{BAD_RESULT_PREFIX} {problem}: {' '.join(str(error).split())}"
             ) from None
 
-    def _read(self, result: Any, rows: int) -> tuple[Any, Any]:
+    def _read(self, result: Any, row_count: int) -> tuple[Any, Any]:
         if self.result_names is None:
             self.result_names = _result_names(result)
         if self._outputs and not isinstance(result, pd.DataFrame):
@@ -155,40 +159,49 @@ class Predictor:
         index = result.index
         if index.is_monotonic_increasing or index.dtype.kind not in "iu":
             return scores, None
-        is_permutation = np.array_equal(np.sort(index), np.arange(rows))
+        is_permutation = np.array_equal(np.sort(index), np.arange(row_count))
         return scores, index.to_numpy() if is_permutation else None
 
     def _probe_index(
-        self, numbers: Any, others: Mapping[str, Sequence[Any]], scores: Any, aligned: Any
+        self,
+        numbers: Any,
+        other_columns: Mapping[str, Sequence[Any]],
+        scores: Any,
+        aligned_scores: Any,
     ) -> None:
         """Scores a single row to determine whether the result's index identifies input rows.
 
         The index may instead be left over from a merge, after which the code restored the order.
         """
-        differences = np.nan_to_num(np.abs(scores - aligned)).reshape(len(scores), -1).max(axis=1)
+        differences = (
+            np.nan_to_num(np.abs(scores - aligned_scores)).reshape(len(scores), -1).max(axis=1)
+        )
         row = int(differences.argmax())
         if differences[row]:
             span = slice(row, row + 1)
             single_score, _ = self._call_model(
-                numbers[span], {name: v[span] for name, v in others.items()}
+                numbers[span], {name: v[span] for name, v in other_columns.items()}
             )
-            by_position, by_index = (
-                np.abs(single_score - each[span]).max() for each in (scores, aligned)
+            position_error, index_error = (
+                np.abs(single_score - candidate[span]).max()
+                for candidate in (scores, aligned_scores)
             )
-            self._follows_index = not by_position < by_index
+            self._follows_index = not position_error < index_error
 
     def _select_columns(self, columns: list[Any]) -> int | list[int]:
         """Returns the column index of each output, or a single index for a scalar output."""
         kind, names = self._answer.get("kind"), self._answer.get("names", [])
-        texts = [str(column) for column in columns]
+        column_names = [str(column) for column in columns]
         if self._outputs:
-            has_all = all(name in texts for name in self._outputs)
-            indexes = [texts.index(name) for name in self._outputs] if has_all else None
+            has_all_outputs = all(name in column_names for name in self._outputs)
+            indexes = (
+                [column_names.index(name) for name in self._outputs] if has_all_outputs else None
+            )
         else:
-            indexes = default_columns(texts, kind, names)
+            indexes = default_columns(column_names, kind, names)
         if indexes is None:
             raise ValueError(
-                f"predict returned the columns {', '.join(texts)}, but the family expects "
+                f"predict returned the columns {', '.join(column_names)}, but the family expects "
                 f"{', '.join(self._outputs or names)}: rename the columns, or return an array "
                 "in this order"
             )
@@ -204,16 +217,18 @@ def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> 
     """
     all_indexes = list(range(len(columns)))
     if len(names) < 2:
-        positive = [i for i, column in enumerate(columns) if _normalize_name(column) in _POSITIVE]
-        is_binary = kind == "probability" and len(columns) == 2 and len(positive) == 1
-        return positive if is_binary else all_indexes
+        positive_indexes = [
+            i for i, column in enumerate(columns) if _normalize_name(column) in _POSITIVE
+        ]
+        is_binary = kind == "probability" and len(columns) == 2 and len(positive_indexes) == 1
+        return positive_indexes if is_binary else all_indexes
     indexes = [find_column(name, columns) for name in names]
     matches = [index for index in indexes if index is not None]
     if len(set(matches)) == len(names):
         return matches
     is_numbered = list(columns) == [str(index) for index in all_indexes]  # as for an array
-    fits = all(index in (None, part) for part, index in enumerate(indexes))
-    return all_indexes if is_numbered or fits else None
+    is_in_order = all(index in (None, position) for position, index in enumerate(indexes))
+    return all_indexes if is_numbered or is_in_order else None
 
 
 def _result_names(result: Any) -> list[str]:
@@ -243,8 +258,8 @@ def _to_pandas(result: Any) -> Any:
     if isinstance(result, (np.ndarray, pd.Series, pd.DataFrame)):
         return result
     if isinstance(result, Mapping):  # columns by name, or a number for each row by its index
-        is_by_row = all(np.isscalar(value) for value in result.values())
-        return pd.Series(result) if is_by_row else pd.DataFrame(result)
+        is_keyed_by_row = all(np.isscalar(value) for value in result.values())
+        return pd.Series(result) if is_keyed_by_row else pd.DataFrame(result)
     if isinstance(result, (list, tuple)) and result:  # rows that name their numbers
         if isinstance(result[0], Mapping) or hasattr(result[0], "_fields"):
             return pd.DataFrame(list(result))
@@ -258,11 +273,11 @@ def _to_pandas(result: Any) -> Any:
 
 def find_column(name: str, columns: Sequence[Any]) -> int | None:
     """Returns the index of the only column that equals or contains a name, as in ``p_late``."""
-    word = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
+    word_pattern = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
     for is_match in (
         lambda column: str(column) == name,
         lambda column: _normalize_name(column) == _normalize_name(name),
-        lambda column: word.search(str(column).lower()),
+        lambda column: word_pattern.search(str(column).lower()),
     ):
         if matches := [index for index, column in enumerate(columns) if is_match(column)]:
             return matches[0] if len(matches) == 1 else None
@@ -287,7 +302,7 @@ def _serve(stream: Any, folder: Path) -> None:
     send(stream, {})
     while message := receive(stream):
         header, content = message
-        is_first = predictor.result_names is None
+        is_first_request = predictor.result_names is None
         try:
             numbers = np.frombuffer(content).reshape(header["rows"], -1)
             scores = predictor.predict(numbers, header["others"])
@@ -295,7 +310,11 @@ def _serve(stream: Any, folder: Path) -> None:
             reply, content = {"error": traceback.format_exc()}, b""
         else:
             reply, content = {"shape": scores.shape}, scores.tobytes()
-        send(stream, {**reply, "names": predictor.result_names} if is_first else reply, content)
+        send(
+            stream,
+            {**reply, "names": predictor.result_names} if is_first_request else reply,
+            content,
+        )
 
 
 def main() -> None:

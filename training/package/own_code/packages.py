@@ -31,10 +31,10 @@ def install_requirements(requirements: Sequence[str]) -> Path | None:
     if not folder.exists():
         folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
-            staging = Path(scratch, "packages")
-            _install(requirements, staging)
+            staging_folder = Path(scratch, "packages")
+            _install(requirements, staging_folder)
             try:
-                staging.rename(folder)
+                staging_folder.rename(folder)
             except OSError:  # another process was faster
                 if not folder.exists():
                     raise
@@ -50,15 +50,15 @@ def _is_installed(requirement: str) -> bool:
 
 
 def _cache() -> Path:
-    home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-    return Path(home, "tondo", "packages")
+    cache_home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+    return Path(cache_home, "tondo", "packages")
 
 
 def _install(requirements: Sequence[str], folder: Path) -> None:
     uv = shutil.which("uv", path=os.pathsep.join((str(Path(sys.executable).parent), os.defpath)))
-    tool = [uv, "pip", "install", "--python", sys.executable] if uv else _PIP
+    install_command = [uv, "pip", "install", "--python", sys.executable] if uv else _PIP
     result = subprocess.run(
-        [*tool, "--quiet", "--target", str(folder), *requirements],
+        [*install_command, "--quiet", "--target", str(folder), *requirements],
         capture_output=True,
         text=True,
         check=False,

@@ -51,8 +51,8 @@ class CodeFailed(Exception):
 
     def __init__(self, trace: str) -> None:
         # The message follows the last frame, and may have several lines.
-        _, frame, rest = trace.rpartition('\n  File "')
-        lines = rest.splitlines()[1:] if frame else rest.splitlines()
+        _, frame_marker, last_frame = trace.rpartition('\n  File "')
+        lines = last_frame.splitlines()[1:] if frame_marker else last_frame.splitlines()
         message = " ".join(line for line in lines if line[:1].strip())
         super().__init__(message if message == trace else f"{message}\n{trace}")
 
@@ -76,14 +76,14 @@ class ModelProcess:
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
         self._warns_of_rounding = metadata["class"] != "estimator:Estimator"
         self._rounded: set[str] = set()
-        packages = install_requirements(metadata["requirements"])
+        packages_folder = install_requirements(metadata["requirements"])
         channel, child_end = socketpair()
         with child_end:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", main.__file__, str(child_end.fileno()), str(folder)],
                 pass_fds=[child_end.fileno()],
                 stdin=subprocess.DEVNULL,
-                env=_environment(packages),
+                env=_environment(packages_folder),
                 cwd=folder,
                 start_new_session=True,
             )
@@ -100,10 +100,10 @@ class ModelProcess:
 
     def predict(self, matrix: Matrix) -> Floats:
         """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
-        numbers, others = split_kinds(matrix, self._columns)
+        numbers, other_columns = split_kinds(matrix, self._columns)
         if self._warns_of_rounding:
             self._warn_once(lossy_matrix_columns(matrix, numbers, self._columns))
-        header = orjson.dumps({"rows": len(matrix), "others": others})
+        header = orjson.dumps({"rows": len(matrix), "others": other_columns})
         self._wait_until = time.monotonic() + self._seconds
         self._send(header, numbers.tobytes())
         reply, content = self._receive()
@@ -145,9 +145,9 @@ class ModelProcess:
 
     def _receive(self) -> tuple[Any, bytes]:
         data = self._read(bytearray(), main.MESSAGE_SIZES.size)
-        header, content = main.MESSAGE_SIZES.unpack_from(data)
-        start = main.MESSAGE_SIZES.size + header
-        self._read(data, start + content)
+        header_size, payload_size = main.MESSAGE_SIZES.unpack_from(data)
+        start = main.MESSAGE_SIZES.size + header_size
+        self._read(data, start + payload_size)
         reply = orjson.loads(data[main.MESSAGE_SIZES.size : start])
         if reply.get("names"):
             self.result_names = reply["names"]
@@ -159,15 +159,15 @@ class ModelProcess:
         """Reads until ``data`` has at least ``size`` bytes, all from the same message."""
         while len(data) < size:
             try:
-                part = self._channel.recv(max(size - len(data), _READ_SIZE))
+                chunk = self._channel.recv(max(size - len(data), _READ_SIZE))
             except BlockingIOError:
                 self._check_limits()
                 continue
             except OSError:
-                part = b""
-            if not part:
+                chunk = b""
+            if not chunk:
                 raise self._exit_error()
-            data += part
+            data += chunk
         return data
 
     def _check_limits(self) -> None:
@@ -190,6 +190,10 @@ class ModelProcess:
         return kind(f"the model process exited ({cause})")
 
 
-def _environment(packages: Path | None) -> dict[str, str]:
+def _environment(packages_folder: Path | None) -> dict[str, str]:
     variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
-    return {**_ONE_THREAD, **variables, **({"PYTHONPATH": str(packages)} if packages else {})}
+    return {
+        **_ONE_THREAD,
+        **variables,
+        **({"PYTHONPATH": str(packages_folder)} if packages_folder else {}),
+    }

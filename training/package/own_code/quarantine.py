@@ -37,8 +37,8 @@ class Quarantine:
         with self._lock:
             self._seen_at[caller] = now
             return self._is_quarantined(caller, now) and any(
-                now - at < _QUARANTINE_S and not self._is_quarantined(other, now)
-                for other, at in self._seen_at.items()
+                now - seen_at < _QUARANTINE_S and not self._is_quarantined(other_caller, now)
+                for other_caller, seen_at in self._seen_at.items()
             )
 
     def _is_quarantined(self, caller: int, now: float) -> bool:

@@ -44,11 +44,11 @@ def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, st
 
 def rounding_warning(names: Collection[str]) -> str:
     """Returns a precision-loss warning for the columns, or "" if there are none."""
-    remark = (
+    warning = (
         f"integers beyond 2**53 in {join_names(names)} lose precision because the model receives "
         "float64; to preserve exact values such as IDs, apply cast(str) in columns= in model.py"
     )
-    return remark if names else ""
+    return warning if names else ""
 
 
 def _is_rounded(value: object) -> bool:

@@ -80,9 +80,9 @@ class OwnCodeRuntime(Runtime):
         call = _Call(matrix, CALLER.get(), current_deadline())
         with self._lock:  # so that no call is queued on a closed worker
             self._worker_for(CALLER.get()).put(call)
-        remaining = call.deadline.left()
+        remaining_us = call.deadline.left()
         try:
-            return call.scores.result(None if remaining > DAY else remaining / SECOND)
+            return call.scores.result(None if remaining_us > DAY else remaining_us / SECOND)
         except TimeoutError:
             call.scores.cancel()
             raise _deadline_error() from None
@@ -115,13 +115,13 @@ class OwnCodeRuntime(Runtime):
 
     def trouble(self) -> str:
         """Summarizes recent failures of the model's code, or returns "" if there were none."""
-        since = time.monotonic() - _FAILURE_WINDOW_S
-        recent = [reason for failed_at, reason in [*self._failures] if failed_at > since]
-        if not recent:
+        cutoff = time.monotonic() - _FAILURE_WINDOW_S
+        recent_reasons = [reason for failed_at, reason in [*self._failures] if failed_at > cutoff]
+        if not recent_reasons:
             return ""
         return (
-            f"its code failed {len(recent)} times in {_FAILURE_WINDOW_S // 60} minutes: "
-            f"{recent[-1]}"
+            f"its code failed {len(recent_reasons)} times in {_FAILURE_WINDOW_S // 60} minutes: "
+            f"{recent_reasons[-1]}"
         )
 
     def close(self) -> None:
@@ -215,10 +215,10 @@ class _ModelWorker:
 
         After a recent crash, each caller also gets a separate batch.
         """
-        is_separated = self._quarantine.has_recent_exit(time.monotonic())
+        separate_callers = self._quarantine.has_recent_exit(time.monotonic())
         batches = defaultdict[int | None, list[_Call]](list)
         for call in calls:
-            batches[call.caller if is_separated or call.caller is None else 0].append(call)
+            batches[call.caller if separate_callers or call.caller is None else 0].append(call)
         return batches.values()
 
     def _run_batch(self, calls: Sequence[_Call]) -> None:
@@ -233,9 +233,9 @@ class _ModelWorker:
             self._handle_failure(calls, error)
             return
         ends = np.cumsum([len(matrix) for matrix in matrices])
-        for call, part in zip(calls, np.split(scores, ends[:-1]), strict=True):
+        for call, call_scores in zip(calls, np.split(scores, ends[:-1]), strict=True):
             call.seconds = seconds
-            call.scores.set_result(part)
+            call.scores.set_result(call_scores)
 
     def _handle_failure(self, calls: Sequence[_Call], error: Exception) -> None:
         """Fails a single call, or retries a batch's calls individually."""
@@ -253,21 +253,21 @@ class _ModelWorker:
     def _predict_timed(self, matrix: Matrix) -> tuple[Floats, float]:
         """Runs the model and returns its scores and the elapsed seconds."""
         self._restart_if_needed()
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         try:
             scores = self.process.predict(matrix)
         except ProcessEnded as error:
             self._restart_reason = str(error)
             raise
-        seconds = time.perf_counter() - started
-        batches = self._batch_seconds / seconds
-        self._max_rows = min(_MAX_BATCH_ROWS, batches * len(matrix))
+        seconds = time.perf_counter() - start_time
+        scale_factor = self._batch_seconds / seconds
+        self._max_rows = min(_MAX_BATCH_ROWS, scale_factor * len(matrix))
         if self.process.exceeds_memory_limit():
             self._restart_reason = "the process exceeded its memory limit"
-        expected = self._answer.shape(len(matrix))
-        if scores.shape != expected:
-            message = f"predict returned shape {scores.shape}, expected {expected}"
-            if scores.shape[:1] != expected[:1]:
+        expected_shape = self._answer.shape(len(matrix))
+        if scores.shape != expected_shape:
+            message = f"predict returned shape {scores.shape}, expected {expected_shape}"
+            if scores.shape[:1] != expected_shape[:1]:
                 message += ": return one prediction per row, without dropping or repeating rows"
             raise CodeFailed(message)
         return scores, seconds

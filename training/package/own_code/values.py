@@ -45,8 +45,8 @@ def unexpanded_columns(
     result = [replace(column, length=None, tokenizer=None) for column in columns]
     if not is_declared:
         names = {column.name for column in columns}
-        texts = (name for name, dtype in output_types(plan).items() if dtype == TEXT)
-        result += [MatrixColumn(name, Col(name)) for name in texts if name not in names]
+        string_outputs = (name for name, dtype in output_types(plan).items() if dtype == TEXT)
+        result += [MatrixColumn(name, Col(name)) for name in string_outputs if name not in names]
     return tuple(result)
 
 
@@ -87,13 +87,13 @@ def _to_object_matrix(rows: Sequence[Values]) -> Matrix:
 
 def split_kinds(matrix: Matrix, kinds: Mapping[str, str]) -> tuple[Floats, dict[str, list[Any]]]:
     """Splits a matrix into a float64 matrix and a dictionary of its non-numeric columns."""
-    numbers = [index for index, kind in enumerate(kinds.values()) if kind == NUMBER]
-    others = {
+    numeric_indexes = [index for index, kind in enumerate(kinds.values()) if kind == NUMBER]
+    other_columns = {
         name: matrix[:, index].tolist()
         for index, (name, kind) in enumerate(kinds.items())
         if kind != NUMBER
     }
-    return matrix[:, numbers].astype(np.float64), others
+    return matrix[:, numeric_indexes].astype(np.float64), other_columns
 
 
 def frame_of_values(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
@@ -110,13 +110,15 @@ def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callabl
     codes, kinds = category_codes(columns), kinds_of(plan, columns)
 
     def encode(matrix: Matrix) -> Matrix:
-        encoded = np.full(matrix.shape, np.nan, np.float32)
+        encoded_matrix = np.full(matrix.shape, np.nan, np.float32)
         for index, (name, kind) in enumerate(kinds.items()):
             if kind == NUMBER:
-                encoded[:, index] = matrix[:, index].astype(np.float64)
+                encoded_matrix[:, index] = matrix[:, index].astype(np.float64)
             elif name in codes:
-                vocab, texts = codes[name], matrix[:, index]
-                encoded[:, index] = [np.nan if t is None else vocab.get(t, UNKNOWN) for t in texts]
-        return encoded
+                vocab, strings = codes[name], matrix[:, index]
+                encoded_matrix[:, index] = [
+                    np.nan if t is None else vocab.get(t, UNKNOWN) for t in strings
+                ]
+        return encoded_matrix
 
     return encode

@@ -11,14 +11,14 @@ from onnxmltools.convert.common.data_types import FloatTensorType
 _TARGET_OPSET = 15
 
 
-def convert_to_onnx(native: Path, onnx: Path, columns: int) -> None:
+def convert_to_onnx(native_path: Path, onnx_path: Path, columns: int) -> None:
     """Converts an XGBoost model file to ONNX. Converter errors propagate.
 
     The model must be truncated at its best round and have no feature names.
     """
-    booster = xgboost.Booster(model_file=native)
-    shape = [("features", FloatTensorType([None, columns]))]
-    converted = onnxmltools.convert_xgboost(
-        booster, name="model", initial_types=shape, target_opset=_TARGET_OPSET
+    booster = xgboost.Booster(model_file=native_path)
+    input_types = [("features", FloatTensorType([None, columns]))]
+    onnx_model = onnxmltools.convert_xgboost(
+        booster, name="model", initial_types=input_types, target_opset=_TARGET_OPSET
     )
-    onnx.write_bytes(converted.SerializeToString())
+    onnx_path.write_bytes(onnx_model.SerializeToString())

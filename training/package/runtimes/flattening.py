@@ -39,8 +39,8 @@ class Forest:
     choices: Mapping[int, Bools] = field(default_factory=dict)
 
 
-def flatten(forest: Forest, columns: int) -> bytes:
-    """Serializes a forest with ``columns`` inputs as ``trees.safetensors``.
+def flatten(forest: Forest, column_count: int) -> bytes:
+    """Serializes a forest with ``column_count`` inputs as ``trees.safetensors``.
 
     The parity check must compare its scores with the library's own before it is used.
     """
@@ -48,21 +48,23 @@ def flatten(forest: Forest, columns: int) -> bytes:
     order = np.concatenate(levels)
     transform = TRANSFORMS.index(forest.transform)
     header = [len(forest.roots), len(levels) - 1, transform, len(forest.base)]
-    choices, virtual = _build_category_tables(forest, columns)
-    arrays = _build_node_arrays(forest, order, columns, virtual)
-    return save({**arrays, **choices, "about": np.array(header, dtype=np.int32)})
+    category_tables, virtual_columns = _build_category_tables(forest, column_count)
+    arrays = _build_node_arrays(forest, order, column_count, virtual_columns)
+    return save({**arrays, **category_tables, "about": np.array(header, dtype=np.int32)})
 
 
 def _nodes_by_depth(forest: Forest) -> list[Ints]:
     """Groups all nodes by depth, in breadth-first order with siblings adjacent."""
     levels = [forest.roots]
-    while (inner := levels[-1][forest.left[levels[-1]] != LEAF]).size:
-        levels.append(np.stack([forest.left[inner], forest.right[inner]], axis=1).ravel())
+    while (internal_nodes := levels[-1][forest.left[levels[-1]] != LEAF]).size:
+        levels.append(
+            np.stack([forest.left[internal_nodes], forest.right[internal_nodes]], axis=1).ravel()
+        )
     return levels
 
 
 def _build_category_tables(
-    forest: Forest, columns: int
+    forest: Forest, column_count: int
 ) -> tuple[dict[str, npt.NDArray[Any]], dict[int, int]]:
     """Returns lookup tables for categorical splits, and each split's virtual column index.
 
@@ -72,29 +74,29 @@ def _build_category_tables(
     for column in sorted({int(forest.column[node]) for node in forest.choices}):
         nodes = [node for node in forest.choices if forest.column[node] == column]
         tables = np.stack([forest.choices[node] for node in nodes], axis=1)
-        unique, inverse = np.unique(tables, axis=1, return_inverse=True)
-        start = 2 * columns + 1 + sum(array.shape[1] for array in arrays.values())
+        unique_tables, inverse = np.unique(tables, axis=1, return_inverse=True)
+        start = 2 * column_count + 1 + sum(array.shape[1] for array in arrays.values())
         indexes |= {node: start + int(k) for node, k in zip(nodes, inverse.ravel(), strict=True)}
         # The safetensors library would write the memory of a transposed array as it is.
-        arrays[f"{CHOICES}{column}"] = np.ascontiguousarray(unique, dtype=np.uint8)
+        arrays[f"{CHOICES}{column}"] = np.ascontiguousarray(unique_tables, dtype=np.uint8)
     return arrays, indexes
 
 
 def _build_node_arrays(
-    forest: Forest, order: Ints, columns: int, virtual: Mapping[int, int]
+    forest: Forest, order: Ints, column_count: int, virtual_columns: Mapping[int, int]
 ) -> dict[str, npt.NDArray[Any]]:
     """Builds the TreesRuntime arrays with the nodes in the given order."""
     index = np.empty(len(forest.left), dtype=np.int64)
     index[order] = np.arange(len(order))
-    column = forest.column + columns * forest.missing_left
+    column = forest.column + column_count * forest.missing_left
     split = forest.split.copy()
-    if virtual:
-        nodes = np.fromiter(virtual, dtype=np.int64)
-        column[nodes], split[nodes] = list(virtual.values()), 0.5
+    if virtual_columns:
+        nodes = np.fromiter(virtual_columns, dtype=np.int64)
+        column[nodes], split[nodes] = list(virtual_columns.values()), 0.5
     is_leaf = forest.left[order] == LEAF
     # The value at 2 × columns is always -inf, less than the split of a leaf, which leads to itself.
     return {
-        "column": np.where(is_leaf, 2 * columns, column[order]).astype(np.int32),
+        "column": np.where(is_leaf, 2 * column_count, column[order]).astype(np.int32),
         "split": np.where(is_leaf, np.float32(np.inf), split[order]),
         "left": np.where(is_leaf, index[order], index[forest.left[order]]).astype(np.int32),
         "score": np.where(is_leaf, forest.score[order], np.float32(0)),

@@ -26,32 +26,32 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
 
     def __init__(self, weight: torch.Tensor, bias: torch.Tensor) -> None:
         super().__init__()
-        quantized, scale = _quantize(weight.detach())
-        self.register_buffer("weight", quantized)
+        int8_weight, scale = _quantize(weight.detach())
+        self.register_buffer("weight", int8_weight)
         self.register_buffer("scale", scale)
         self.register_buffer("bias", bias.detach())
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
         """Applies the layer to a tensor of shape (…, inputs), preserving its dtype."""
-        flat = rows.reshape(-1, rows.shape[-1]).float()
-        scales = _row_scales(flat)
-        outputs = self._sums((flat / scales).round_()) * scales * self.scale.float()
+        flat_rows = rows.reshape(-1, rows.shape[-1]).float()
+        scales = _row_scales(flat_rows)
+        outputs = self._sums((flat_rows / scales).round_()) * scales * self.scale.float()
         return (
             (outputs + self.bias.float()).reshape(*rows.shape[:-1], len(self.weight)).to(rows.dtype)
         )
 
-    def _sums(self, ints: torch.Tensor) -> torch.Tensor:
+    def _sums(self, quantized_inputs: torch.Tensor) -> torch.Tensor:
         """Multiplies quantized inputs by the weights, and rounds the result to bfloat16."""
         if (
-            len(ints) <= _MAX_KERNEL_ROWS
-            and ints.shape[1] % _ALIGNMENT == 0
-            and ints.device.type == "cpu"
+            len(quantized_inputs) <= _MAX_KERNEL_ROWS
+            and quantized_inputs.shape[1] % _ALIGNMENT == 0
+            and quantized_inputs.device.type == "cpu"
         ):
             if self.weight.data_ptr() % _ALIGNMENT:  # weights loaded from a file may be unaligned
                 self.weight = self.weight.clone()
             ones = torch.ones(len(self.weight), dtype=torch.bfloat16)
-            return torch._weight_int8pack_mm(ints.bfloat16(), self.weight, ones).float()
-        return (ints @ self.weight.float().T).bfloat16().float()
+            return torch._weight_int8pack_mm(quantized_inputs.bfloat16(), self.weight, ones).float()
+        return (quantized_inputs @ self.weight.float().T).bfloat16().float()
 
 
 class Int8Embedding(torch.nn.Module):  # type: ignore[misc]
@@ -59,9 +59,9 @@ class Int8Embedding(torch.nn.Module):  # type: ignore[misc]
 
     def __init__(self, weight: torch.Tensor) -> None:
         super().__init__()
-        quantized, scale = _quantize(weight.detach())
+        int8_weight, scale = _quantize(weight.detach())
         self.num_embeddings, self.embedding_dim = weight.shape
-        self.register_buffer("weight", quantized)
+        self.register_buffer("weight", int8_weight)
         self.register_buffer("scale", scale)
 
     def forward(self, places: torch.Tensor) -> torch.Tensor:
@@ -85,9 +85,9 @@ class Int8Layer(torch.nn.Module):  # type: ignore[misc]
 
     def forward(self, vectors: torch.Tensor, src_key_padding_mask: torch.Tensor) -> torch.Tensor:
         """Applies the encoder layer; see ``torch.nn.TransformerEncoderLayer``."""
-        batch_size, tokens, width = vectors.shape
-        parts = self.asked(vectors).view(batch_size, tokens, 3, self.heads, width // self.heads)
-        query, key, value = parts.permute(2, 0, 3, 1, 4)
+        batch_size, token_count, width = vectors.shape
+        qkv = self.asked(vectors).view(batch_size, token_count, 3, self.heads, width // self.heads)
+        query, key, value = qkv.permute(2, 0, 3, 1, 4)
         mask = ~src_key_padding_mask[:, None, None]
         attention = functional.scaled_dot_product_attention(query, key, value, attn_mask=mask)
         vectors = self.norm1(vectors + self.told(attention.transpose(1, 2).reshape(vectors.shape)))
@@ -98,18 +98,18 @@ def quantize_module(module: torch.nn.Module) -> int:
     """Quantizes a module's large layers in place, and returns how many were replaced."""
     count = 0
     for name, layer in module.named_children():
-        quantized = _quantize_layer(layer)
-        if quantized is None:
+        int8_layer = _quantize_layer(layer)
+        if int8_layer is None:
             count += quantize_module(layer)
         else:
-            setattr(module, name, quantized)
+            setattr(module, name, int8_layer)
             count += 1
     return count
 
 
 def _quantize_layer(layer: torch.nn.Module) -> torch.nn.Module | None:
     """Returns an int8 version of a layer, or None if it is small or unsupported."""
-    if sum(each.numel() for each in layer.parameters()) < MIN_INT8_WEIGHTS:
+    if sum(parameter.numel() for parameter in layer.parameters()) < MIN_INT8_WEIGHTS:
         return None
     if isinstance(layer, torch.nn.TransformerEncoderLayer):
         return Int8Layer(layer)

@@ -58,18 +58,18 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
     """
     header, *sections = _parse_sections(content)
     objective, *options = header["objective"].split()
-    parts = int(header["num_tree_per_iteration"])
-    is_served = categories is not None
-    if is_served and (objective not in TRANSFORM_OF or "average_output" in header):
+    trees_per_iteration = int(header["num_tree_per_iteration"])
+    for_serving = categories is not None
+    if for_serving and (objective not in TRANSFORM_OF or "average_output" in header):
         raise DamagedData(f"the scores of {objective} are not a plain sum of trees")
-    slopes = [option for option in options if option.startswith("sigmoid:")]
-    if is_served and slopes not in ([], ["sigmoid:1"]):
+    sigmoid_options = [option for option in options if option.startswith("sigmoid:")]
+    if for_serving and sigmoid_options not in ([], ["sigmoid:1"]):
         raise DamagedData("its probabilities have a slope of their own")
-    if is_served and "sqrt" in options:
+    if for_serving and "sqrt" in options:
         raise DamagedData("its scores are the square of the sum of its trees")
-    if not sections or parts < 1 or len(sections) % parts:
+    if not sections or trees_per_iteration < 1 or len(sections) % trees_per_iteration:
         raise DamagedData("its rounds do not match its trees")
-    trees = [_parse_tree(section, is_served) for section in sections]
+    trees = [_parse_tree(section, for_serving) for section in sections]
     sizes = np.array([len(tree.left) for tree in trees])
     starts = np.cumsum(sizes) - sizes
     offset = np.repeat(starts, sizes)
@@ -81,8 +81,8 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
         split=np.concatenate([tree.split for tree in trees]),
         missing_left=np.concatenate([tree.missing_left for tree in trees]),
         score=np.concatenate([tree.score for tree in trees]),
-        roots=starts.reshape(-1, parts).T.ravel(),
-        base=np.zeros(parts, dtype=np.float32),
+        roots=starts.reshape(-1, trees_per_iteration).T.ravel(),
+        base=np.zeros(trees_per_iteration, dtype=np.float32),
         transform=TRANSFORM_OF.get(objective, "none"),
         choices={} if categories is None else _categorical_splits(trees, starts, categories),
     )
@@ -106,35 +106,37 @@ def _parse_sections(content: bytes) -> Iterator[Section]:
         yield {name: value for name, _, value in lines}
 
 
-def _parse_tree(section: Section, is_served: bool) -> _Tree:
-    leaves = int(section["num_leaves"])
-    if is_served and int(section.get("is_linear", "0")):
+def _parse_tree(section: Section, for_serving: bool) -> _Tree:
+    leaf_count = int(section["num_leaves"])
+    if for_serving and int(section.get("is_linear", "0")):
         raise DamagedData("its leaves are linear models")
-    scores = _parse_numbers(section, "leaf_value", leaves)
-    if leaves == 1:
+    scores = _parse_numbers(section, "leaf_value", leaf_count)
+    if leaf_count == 1:
         leaf = np.full(1, LEAF)
         zero = np.zeros(1, dtype=np.float32)
         return _Tree(leaf, leaf, np.zeros(1, np.int64), zero, zero > 0, scores, {})
-    inner = leaves - 1
-    left, right, column, kind = (
-        _parse_numbers(section, name, inner).astype(np.int64)
+    internal_count = leaf_count - 1
+    left, right, column, decision_type = (
+        _parse_numbers(section, name, internal_count).astype(np.int64)
         for name in ("left_child", "right_child", "split_feature", "decision_type")
     )
     threshold = np.array(section["threshold"].split(), dtype=np.float64)
-    missing = kind >> 2
-    by_category = (kind & _BY_CATEGORY) > 0
-    if is_served and ((missing == _ZERO_IS_MISSING) & ~by_category).any():
+    missing_type = decision_type >> 2
+    is_categorical = (decision_type & _BY_CATEGORY) > 0
+    if for_serving and ((missing_type == _ZERO_IS_MISSING) & ~is_categorical).any():
         raise DamagedData("it takes zero for a missing value")
-    is_left = np.where(missing == _NAN_IS_MISSING, (kind & _MISSING_LEFT) > 0, threshold >= 0)
-    no_children, zeros = np.full(leaves, LEAF), np.zeros(leaves, dtype=np.float32)
+    missing_goes_left = np.where(
+        missing_type == _NAN_IS_MISSING, (decision_type & _MISSING_LEFT) > 0, threshold >= 0
+    )
+    no_children, zeros = np.full(leaf_count, LEAF), np.zeros(leaf_count, dtype=np.float32)
     return _Tree(
-        left=np.append(_child_indexes(left, inner), no_children),
-        right=np.append(_child_indexes(right, inner), no_children),
-        column=np.append(column, np.zeros(leaves, dtype=np.int64)),
+        left=np.append(_child_indexes(left, internal_count), no_children),
+        right=np.append(_child_indexes(right, internal_count), no_children),
+        column=np.append(column, np.zeros(leaf_count, dtype=np.int64)),
         split=np.append(_to_strict_thresholds(threshold), zeros),
-        missing_left=np.append(is_left & ~by_category, zeros > 0),
-        score=np.append(np.zeros(inner, dtype=np.float32), scores),
-        sets=_parse_category_sets(section, threshold, np.flatnonzero(by_category)),
+        missing_left=np.append(missing_goes_left & ~is_categorical, zeros > 0),
+        score=np.append(np.zeros(internal_count, dtype=np.float32), scores),
+        sets=_parse_category_sets(section, threshold, np.flatnonzero(is_categorical)),
     )
 
 
@@ -145,9 +147,9 @@ def _parse_numbers(section: Section, name: str, count: int) -> Floats32:
     return numbers if name != "leaf_value" else numbers.astype(np.float32)  # type: ignore[return-value]
 
 
-def _child_indexes(children: Ints, inner: int) -> Ints:
+def _child_indexes(children: Ints, internal_count: int) -> Ints:
     """Converts LightGBM child references, which are negative for leaves, to node indexes."""
-    return np.where(children < 0, inner + ~children, children)
+    return np.where(children < 0, internal_count + ~children, children)
 
 
 def _to_strict_thresholds(threshold: Floats) -> Floats32:
@@ -163,21 +165,23 @@ def _parse_category_sets(section: Section, threshold: Floats, nodes: Ints) -> di
         return {}
     bounds = np.array(section["cat_boundaries"].split(), dtype=np.int64)
     words = np.array(section["cat_threshold"].split(), dtype=np.uint32)
-    sets = {}
+    category_sets = {}
     for node in nodes.tolist():
         index = int(threshold[node])
         if not (0 <= index < len(bounds) - 1 and 0 <= bounds[index] <= bounds[index + 1]):
             raise DamagedData("a split refers to a category set that does not exist")
         bits = words[bounds[index] : bounds[index + 1]]
-        sets[node] = np.flatnonzero((bits[:, None] >> np.arange(_WORD_BITS, dtype=np.uint32)) & 1)
-    return sets
+        category_sets[node] = np.flatnonzero(
+            (bits[:, None] >> np.arange(_WORD_BITS, dtype=np.uint32)) & 1
+        )
+    return category_sets
 
 
 def _categorical_splits(
     trees: Sequence[_Tree], starts: Ints, sizes: Sequence[int]
 ) -> dict[int, Bools]:
     """Returns the codes that go right at each categorical split. Missing values go right."""
-    choices = {}
+    masks_by_node = {}
     for tree, start in zip(trees, starts.tolist(), strict=True):
         for node, goes_left in tree.sets.items():
             size = sizes[tree.column[node]]
@@ -185,5 +189,5 @@ def _categorical_splits(
                 raise DamagedData("it has categories that its columns do not have")
             goes_right = np.ones(size + 1, dtype=np.bool_)
             goes_right[goes_left] = False
-            choices[start + node] = goes_right
-    return choices
+            masks_by_node[start + node] = goes_right
+    return masks_by_node

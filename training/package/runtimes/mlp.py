@@ -76,14 +76,14 @@ class Mlp(Network):
 
     def inputs(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the first layer's inputs: scaled values, missing indicators and embeddings."""
-        missing = torch.isnan(rows)
-        scaled = ((rows - self.center) / self.spread).clamp(-MAX_Z_SCORE, MAX_Z_SCORE)
-        filled = torch.where(missing, torch.zeros_like(scaled), scaled)
+        is_missing = torch.isnan(rows)
+        z_scores = ((rows - self.center) / self.spread).clamp(-MAX_Z_SCORE, MAX_Z_SCORE)
+        imputed_values = torch.where(is_missing, torch.zeros_like(z_scores), z_scores)
         vectors = [
             self._vectors(rows[:, column], table)
             for column, table in zip(self._embedded, self.embeddings, strict=True)
         ]
-        return torch.cat([filled, missing.to(rows.dtype), *vectors], 1)
+        return torch.cat([imputed_values, is_missing.to(rows.dtype), *vectors], 1)
 
     def _vectors(self, codes: torch.Tensor, table: torch.nn.Embedding) -> torch.Tensor:
         unknown_code = table.num_embeddings - 1
@@ -100,8 +100,8 @@ class Tower(Mlp):
     embeddings therefore start far apart, and a skip connection links its inputs to its output.
     """
 
-    def __init__(self, columns: int, outputs: int, **others: Any) -> None:
-        super().__init__(columns, outputs=outputs, **others)
+    def __init__(self, columns: int, outputs: int, **kwargs: Any) -> None:
+        super().__init__(columns, outputs=outputs, **kwargs)
         for table in self.embeddings:
             torch.nn.init.normal_(table.weight, std=_TOWER_INIT_STD)
         self.direct = torch.nn.Linear(self.layers[0].in_features, outputs, bias=False)

@@ -16,15 +16,15 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         super().__init__()
         self.is_probability = is_probability
         target = torch.tensor([0.0, 1.0])
-        per_output = target[:, None].repeat(1, outputs)
-        self.register_buffer("target", target if outputs == 1 else per_output)
+        per_output_target = target[:, None].repeat(1, outputs)
+        self.register_buffer("target", target if outputs == 1 else per_output_target)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns predictions of shape (rows,) or (rows, outputs)."""
-        raw = self.raw(rows)
+        raw_output = self.raw(rows)
         if not self.is_probability:
-            return raw * self.target[1] + self.target[0]
-        return torch.sigmoid(raw) if raw.dim() == 1 else torch.softmax(raw, 1)
+            return raw_output * self.target[1] + self.target[0]
+        return torch.sigmoid(raw_output) if raw_output.dim() == 1 else torch.softmax(raw_output, 1)
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the last layer's output: logits or standardized predictions."""

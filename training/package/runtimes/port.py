@@ -21,9 +21,9 @@ class Runtime(Protocol):
 
     def check(self, matrix: Matrix) -> float:
         """Scores rows and returns the elapsed seconds, excluding time spent in a queue."""
-        started = perf_counter()
+        start_time = perf_counter()
         self.predict(matrix)
-        return perf_counter() - started
+        return perf_counter() - start_time
 
     def own_bytes(self) -> int:
         """Returns the memory used by the model's dedicated process, or 0 if it has none."""

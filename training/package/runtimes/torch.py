@@ -49,10 +49,10 @@ def load_module(path: Path) -> torch.nn.Module:
     Raises DamagedData if the weights do not match the module.
     """
     architecture = read_architecture(path)
-    kind = module_class(architecture.module)
+    module_type = module_class(architecture.module)
     try:
         with torch.device("meta"):
-            module = kind(**architecture.arguments)
+            module = module_type(**architecture.arguments)
         tensors = load_file(path)
         _check_names(set(tensors), set(module.state_dict()), architecture.module)
         module.load_state_dict(tensors, assign=True)
@@ -62,9 +62,9 @@ def load_module(path: Path) -> torch.nn.Module:
     return module.eval().requires_grad_(False)
 
 
-def _check_names(tensors: set[str], expected: set[str], module: str) -> None:
-    if tensors != expected:
+def _check_names(tensor_names: set[str], expected_names: set[str], module: str) -> None:
+    if tensor_names != expected_names:
         raise DamagedData(
-            f"the saved tensors do not match the module: found {join_names(sorted(tensors))}, "
-            f"but class {module} expects {join_names(sorted(expected))}"
+            f"the saved tensors do not match the module: found {join_names(sorted(tensor_names))}, "
+            f"but class {module} expects {join_names(sorted(expected_names))}"
         )
