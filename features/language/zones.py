@@ -76,11 +76,15 @@ def check_zone(name: str) -> None:
 
 def _suggest_zone(name: str) -> str:
     if offset := re.fullmatch(r"(?i:utc|gmt)? ?([+-]\d\d?)(:?\d\d)?", name):
-        fixed = f"Etc/GMT{-int(offset[1]):+}"
-        is_known = fixed in zone_names() and (offset[2] or "00").endswith("00")
-        return f"For that fixed offset, use {fixed!r} (the sign is reversed)." if is_known else ""
-    ending = "/" + name.lower().replace(" ", "_")
-    matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(ending))
+        fixed_offset_zone = f"Etc/GMT{-int(offset[1]):+}"
+        is_known = fixed_offset_zone in zone_names() and (offset[2] or "00").endswith("00")
+        return (
+            f"For that fixed offset, use {fixed_offset_zone!r} (the sign is reversed)."
+            if is_known
+            else ""
+        )
+    suffix = "/" + name.lower().replace(" ", "_")
+    matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(suffix))
     matches = matches or difflib.get_close_matches(name, sorted(zone_names()), n=1)
     return f"Did you mean {matches[0]!r}?" if matches else ""
 
@@ -93,11 +97,11 @@ def _load_zone(name: str) -> ZoneInfo:
         return ZoneInfo.from_file(file, key=name)
 
 
-def _offset(zone: ZoneInfo, second: int) -> int:
+def _offset(zone: ZoneInfo, timestamp_s: int) -> int:
     """Returns a zone's UTC offset in µs at a Unix timestamp in seconds."""
-    if second > _LATEST:
-        second = _LATEST - (_LATEST - second) % _GREGORIAN_CYCLE_S
-    offset = (_EPOCH + timedelta(0, max(second, _EARLIEST))).astimezone(zone).utcoffset()
+    if timestamp_s > _LATEST:
+        timestamp_s = _LATEST - (_LATEST - timestamp_s) % _GREGORIAN_CYCLE_S
+    offset = (_EPOCH + timedelta(0, max(timestamp_s, _EARLIEST))).astimezone(zone).utcoffset()
     assert offset is not None
     return offset // _ONE_SECOND * SECOND
 
@@ -107,10 +111,10 @@ def local_time(time: int, zone: str) -> int:
 
     Raises ValueStateError for an unknown zone, and for a result beyond 64 bits.
     """
-    local = time + _offset(_load_zone(zone), time // SECOND)
-    if not _INT_MIN <= local <= _INT_MAX:
+    local_us = time + _offset(_load_zone(zone), time // SECOND)
+    if not _INT_MIN <= local_us <= _INT_MAX:
         raise ValueStateError("integer overflow")
-    return local
+    return local_us
 
 
 def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, None, Mask]:
@@ -128,8 +132,8 @@ def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, No
             offsets[rows] = _offsets(_load_zone(name), times[rows] // SECOND)
         else:
             errors[rows] = True
-    local = times + offsets
-    return local, None, errors | (((times ^ local) & (offsets ^ local)) < 0)
+    local_us = times + offsets
+    return local_us, None, errors | (((times ^ local_us) & (offsets ^ local_us)) < 0)
 
 
 def _offsets(zone: ZoneInfo, seconds: Times) -> Times:
@@ -137,13 +141,15 @@ def _offsets(zone: ZoneInfo, seconds: Times) -> Times:
 
     No zone changes its offset twice within a day; a test checks that against the database.
     """
-    days, day_of_row = np.unique(seconds // _SECONDS_PER_DAY, return_inverse=True)
-    starts = (days * _SECONDS_PER_DAY).tolist()
-    start_offsets = np.array([_offset(zone, start) for start in starts], np.int64)
+    days, day_indices = np.unique(seconds // _SECONDS_PER_DAY, return_inverse=True)
+    day_starts = (days * _SECONDS_PER_DAY).tolist()
+    start_offsets = np.array([_offset(zone, start) for start in day_starts], np.int64)
     end_offsets = np.array(
-        [_offset(zone, start + _SECONDS_PER_DAY - 1) for start in starts], np.int64
+        [_offset(zone, start + _SECONDS_PER_DAY - 1) for start in day_starts], np.int64
     )
-    offsets: Times = start_offsets[day_of_row]
-    on_transition = (start_offsets != end_offsets)[day_of_row]
-    offsets[on_transition] = [_offset(zone, second) for second in seconds[on_transition].tolist()]
+    offsets: Times = start_offsets[day_indices]
+    on_transition = (start_offsets != end_offsets)[day_indices]
+    offsets[on_transition] = [
+        _offset(zone, timestamp_s) for timestamp_s in seconds[on_transition].tolist()
+    ]
     return offsets

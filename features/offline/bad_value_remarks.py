@@ -21,16 +21,17 @@ Causes = dict[str, tuple[str, ...]]
 """The possible causes of an error value, by ``view:feature``."""
 
 
-def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]:
-    """Reports the error and NaN values in a join result with ``rows`` rows."""
-    outputs = [output.ref for output in plan.outputs]
-    errors = {ref: bad.errors[ref] for ref in outputs if bad.errors[ref]}
-    nans = {ref: bad.nans[ref] for ref in outputs if bad.nans[ref]}
-    total = f"{rows:,} row{'s' * (rows != 1)}"
-    remarks = error_remarks(_plan_causes(plan), errors, total) if errors else []
-    if nans:
+def bad_value_remarks(plan: ServicePlan, bad_values: BadValues, row_count: int) -> list[str]:
+    """Reports the error and NaN values in a join result with ``row_count`` rows."""
+    output_refs = [output.ref for output in plan.outputs]
+    error_counts = {ref: bad_values.errors[ref] for ref in output_refs if bad_values.errors[ref]}
+    nan_counts = {ref: bad_values.nans[ref] for ref in output_refs if bad_values.nans[ref]}
+    total_label = f"{row_count:,} row{'s' * (row_count != 1)}"
+    remarks = error_remarks(_plan_causes(plan), error_counts, total_label) if error_counts else []
+    if nan_counts:
         remarks.append(
-            f"Some values are NaN: {_format_counts(nans, total)}. One NaN in the events makes a "
+            f"Some values are NaN: {_format_counts(nan_counts, total_label)}. "
+            "One NaN in the events makes a "
             "sum, mean, min or max NaN, and fill_null() does not replace it. Load missing numbers "
             'as nulls, or skip NaN with .where(col("x") == col("x")).'
         )
@@ -40,29 +41,33 @@ def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]
 def error_remarks(
     causes: Causes,
     errors: Mapping[str, int],
-    total: str,
+    total_label: str,
     effect: str = "These values are null even after fill_null(), and their online state is error",
 ) -> list[str]:
     """Returns warnings about values that could not be computed, grouped by cause.
 
-    ``total`` is a formatted row count, such as "9 rows".
+    ``total_label`` is a formatted row count, such as "9 rows".
     """
     groups: dict[tuple[str, ...], dict[str, int]] = {}
     for ref, count in errors.items():
         groups.setdefault(causes[ref], {})[ref] = count
     return [
-        f"Some values could not be computed: {_format_counts(counts, total)}. "
+        f"Some values could not be computed: {_format_counts(counts, total_label)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
         "Correct the data, or filter out these events with .where()."
         for reasons, counts in groups.items()
     ]
 
 
-def _format_counts(counts: Mapping[str, int], total: str) -> str:
-    largest = sorted(counts.items(), key=lambda item: -item[1])[:_MAX_NAMES]
-    text = ", ".join(f"{ref} in {count:,}" for ref, count in largest) + f" of {total}"
-    more = len(counts) - len(largest)
-    return f"{text}, and {more} more feature{'s' * (more > 1)}" if more else text
+def _format_counts(counts: Mapping[str, int], total_label: str) -> str:
+    top_counts = sorted(counts.items(), key=lambda item: -item[1])[:_MAX_NAMES]
+    text = ", ".join(f"{ref} in {count:,}" for ref, count in top_counts) + f" of {total_label}"
+    omitted_count = len(counts) - len(top_counts)
+    return (
+        f"{text}, and {omitted_count} more feature{'s' * (omitted_count > 1)}"
+        if omitted_count
+        else text
+    )
 
 
 def view_causes(view: ViewPlan) -> Causes:
@@ -78,7 +83,11 @@ def view_causes(view: ViewPlan) -> Causes:
 
 
 def _plan_causes(plan: ServicePlan) -> Causes:
-    causes = {ref: each for view in plan.views for ref, each in view_causes(view).items()}
+    causes = {
+        ref: feature_causes
+        for view in plan.views
+        for ref, feature_causes in view_causes(view).items()
+    }
     for request in plan.requests:
         view = request.view.name
         for name, expr in request.derived:
@@ -89,8 +98,12 @@ def _plan_causes(plan: ServicePlan) -> Causes:
 def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) -> Iterator[str]:
     for expr in aggregation.expressions():
         yield from failure_causes(annotate_types(expr, columns))
-    of = aggregation.of
-    if aggregation.kind == "sum" and of is not None and annotate_types(of, columns).dtype == "int":
+    input_expr = aggregation.of
+    if (
+        aggregation.kind == "sum"
+        and input_expr is not None
+        and annotate_types(input_expr, columns).dtype == "int"
+    ):
         yield "a 64-bit integer overflow"
     if aggregation.kind in _LIMITS:
         yield _LIMITS[aggregation.kind]
@@ -101,6 +114,6 @@ def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) 
 def _derived_causes(
     view: str, expr: Expr, schema: Mapping[str, DType], causes: Causes
 ) -> tuple[str, ...]:
-    refs = (read if ":" in read else f"{view}:{read}" for read in read_features(expr))
-    inherited = (cause for ref in refs for cause in causes.get(ref, ()))
-    return tuple(dict.fromkeys((*inherited, *failure_causes(annotate_types(expr, schema)))))
+    refs = (name if ":" in name else f"{view}:{name}" for name in read_features(expr))
+    inherited_causes = (cause for ref in refs for cause in causes.get(ref, ()))
+    return tuple(dict.fromkeys((*inherited_causes, *failure_causes(annotate_types(expr, schema)))))

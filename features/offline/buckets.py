@@ -16,15 +16,15 @@ Hashes = npt.NDArray[np.uint32]
 _C1, _C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
 
 
-def bucket_of(keys: pa.Table, buckets: int) -> npt.NDArray[np.int64]:
+def bucket_of(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
     """Returns each row's bucket, hashed from all columns, or 0 if any column is null."""
     hashes = np.zeros(keys.num_rows, dtype=np.uint32)
-    nulls = np.zeros(keys.num_rows, dtype=bool)
+    null_mask = np.zeros(keys.num_rows, dtype=bool)
     for index, column in enumerate(keys.columns):
         column_hashes = _hashes(column.combine_chunks())
         hashes = column_hashes if index == 0 else _finalize(_mix(hashes, column_hashes), 8)
-        nulls |= column.is_null().to_numpy()
-    return np.where(nulls, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % buckets)
+        null_mask |= column.is_null().to_numpy()
+    return np.where(null_mask, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % bucket_count)
 
 
 def _hashes(values: pa.Array) -> Hashes:
@@ -32,9 +32,9 @@ def _hashes(values: pa.Array) -> Hashes:
     if values.null_count == len(values):
         return np.zeros(len(values), dtype=np.uint32)
     if pa.types.is_string(values.type):
-        distinct = values.dictionary_encode()  # strings are slow to hash, so each is hashed once
-        hashes: Hashes = _hash_strings(distinct.dictionary)[
-            distinct.indices.fill_null(0).to_numpy()
+        dict_array = values.dictionary_encode()  # strings are slow to hash, so each is hashed once
+        hashes: Hashes = _hash_strings(dict_array.dictionary)[
+            dict_array.indices.fill_null(0).to_numpy()
         ]
         return hashes
     if pa.types.is_floating(values.type):
@@ -51,29 +51,29 @@ def _hash_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
 def _hash_strings(strings: pa.Array) -> Hashes:
     data = pc.cast(strings, pa.binary())
     lengths = pc.binary_length(data).to_numpy(zero_copy_only=False).astype(np.int64)
-    flat = np.frombuffer(b"".join(data.to_pylist()) + b"\0\0\0", dtype=np.uint8)
+    buffer = np.frombuffer(b"".join(data.to_pylist()) + b"\0\0\0", dtype=np.uint8)
     starts = np.concatenate([[0], np.cumsum(lengths)[:-1]]).astype(np.int64)
     hashes = np.zeros(len(lengths), dtype=np.uint32)
     for block in range(int(lengths.max()) // 4):
         mask = lengths >= 4 * (block + 1)
-        hashes[mask] = _mix(hashes[mask], _words(flat, starts[mask] + 4 * block, 4))
+        hashes[mask] = _mix(hashes[mask], _words(buffer, starts[mask] + 4 * block, 4))
     for remainder in (1, 2, 3):
         mask = lengths % 4 == remainder
-        tail = _words(flat, starts[mask] + lengths[mask] - remainder, remainder)
+        tail = _words(buffer, starts[mask] + lengths[mask] - remainder, remainder)
         hashes[mask] ^= _scramble(tail)
     return _finalize(hashes, lengths.astype(np.uint32))
 
 
-def _words(flat: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
+def _words(buffer: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
     words = np.zeros(len(offsets), dtype=np.uint32)
     for byte in range(size):
-        words |= flat[offsets + byte].astype(np.uint32) << np.uint32(8 * byte)
+        words |= buffer[offsets + byte].astype(np.uint32) << np.uint32(8 * byte)
     return words
 
 
 def _mix(hashes: Hashes, words: Hashes) -> Hashes:
-    rotated = _rotate_left(hashes ^ _scramble(words), 13)
-    return (rotated * np.uint32(5) + np.uint32(0xE6546B64)).astype(np.uint32)
+    rotated_hashes = _rotate_left(hashes ^ _scramble(words), 13)
+    return (rotated_hashes * np.uint32(5) + np.uint32(0xE6546B64)).astype(np.uint32)
 
 
 def _scramble(words: Hashes) -> Hashes:

@@ -26,15 +26,21 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
     source = view.source
     columns = [name for name in view.columns_read() if name not in source.joined]
     if source.at is not None:
-        external = open_external(source)
-        snapshot = external.latest() if snapshot is None else snapshot
-        required = [*dict.fromkeys((*_time_columns(source), *view.entity.keys, *source.id_columns))]
-        counts = external.null_counts(snapshot, required, columns)
+        external_table = open_external(source)
+        snapshot = external_table.latest() if snapshot is None else snapshot
+        required_columns = [
+            *dict.fromkeys((*_time_columns(source), *view.entity.keys, *source.id_columns))
+        ]
+        counts = external_table.null_counts(snapshot, required_columns, columns)
         yield from _ColumnGaps(view, counts).remarks()
-        values = {name for each in view.aggregations.values() for name in each.columns()}
-        unchecked = [n for n in columns if n in values - {*required} and not counts.absent[n]]
-        yield from column_period_remarks(external, snapshot, unchecked)
-        yield from external.reading_remarks(snapshot, columns)
+        value_columns = {
+            name for aggregation in view.aggregations.values() for name in aggregation.columns()
+        }
+        unchecked_columns = [
+            n for n in columns if n in value_columns - {*required_columns} and not counts.absent[n]
+        ]
+        yield from column_period_remarks(external_table, snapshot, unchecked_columns)
+        yield from external_table.reading_remarks(snapshot, columns)
     elif table := _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
@@ -47,10 +53,10 @@ def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Ite
         return
     iceberg: Any = lake
     info = lake.describe(table)
-    stored = [name for name in columns if name in info.schema.names]
-    counts, unfilled = iceberg.null_counts(table, stored), unfilled_columns(info)
-    for name in stored:
-        if count := (counts.empty if name in unfilled else counts.absent)[name]:
+    stored_columns = [name for name in columns if name in info.schema.names]
+    counts, unfilled_names = iceberg.null_counts(table, stored_columns), unfilled_columns(info)
+    for name in stored_columns:
+        if count := (counts.empty if name in unfilled_names else counts.absent)[name]:
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored without the column "
                 f"{name!r}, so models see nulls for those rows. To backfill the column, reload "
@@ -68,13 +74,13 @@ def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
 
 
 def missing_values(
-    load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
+    read_load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
 ) -> Iterator[str]:
     """Reports time ranges in a load where a column is entirely null."""
     if _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
-        yield from load_period_remarks(load, source.event_time, counts)
+        yield from load_period_remarks(read_load, source.event_time, counts)
 
 
 def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:
@@ -94,17 +100,21 @@ class _ColumnGaps:
 
     def remarks(self) -> Iterator[str]:
         view, source = self.view, self.view.source
-        required = dict.fromkeys((*_time_columns(source), *view.entity.keys))
-        for name in required:
+        required_columns = dict.fromkeys((*_time_columns(source), *view.entity.keys))
+        for name in required_columns:
             yield from self._skipped_row_remarks(name)
         yield from _id_remarks(source, self.counts)
         yield from self._sequence_remarks()
         yield from self._before_image_remarks()
         for name in view.columns_read():
-            readers = [n for n, each in view.aggregations.items() if name in each.columns()]
-            is_marker = name in (source.sequence, *source.id_columns, source.before_image)
-            if name not in required and (readers or not is_marker):
-                features = ", ".join(f"{view.name}:{feature}" for feature in readers or ["*"])
+            dependent_features = [
+                n for n, aggregation in view.aggregations.items() if name in aggregation.columns()
+            ]
+            is_metadata_column = name in (source.sequence, *source.id_columns, source.before_image)
+            if name not in required_columns and (dependent_features or not is_metadata_column):
+                features = ", ".join(
+                    f"{view.name}:{feature}" for feature in dependent_features or ["*"]
+                )
                 yield from self._missing_value_remarks(name, features)
 
     def _skipped_row_remarks(self, name: str) -> Iterator[str]:
@@ -113,11 +123,11 @@ class _ColumnGaps:
             yield self._no_history_remark(name, f"{self.view.name}:*")
         elif count:
             # Some events have no key by nature, such as the orders of guests.
-            is_fault = name in _time_columns(source) or self._count_never_loaded(name)
+            is_data_error = name in _time_columns(source) or self._count_never_loaded(name)
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {name!r}, so "
                 f"{self.view.name}:* skips them"
-                + (f". To include them, {self._remedy}" if is_fault else "")
+                + (f". To include them, {self._remedy}" if is_data_error else "")
             )
 
     def _missing_value_remarks(self, name: str, features: str) -> Iterator[str]:
@@ -125,17 +135,21 @@ class _ColumnGaps:
         if counts.rows and counts.empty[name] == counts.rows:
             yield self._no_history_remark(name, features)
         elif count := self._count_never_loaded(name):
-            when = "before it had" if count == counts.absent[name] else "without"
+            qualifier = "before it had" if count == counts.absent[name] else "without"
             yield (
-                f"{count:,} of the {counts.rows:,} rows of {table} were stored {when} the column "
-                f"{name!r}, so they contribute nothing to {features}. "
+                f"{count:,} of the {counts.rows:,} rows of {table} were stored {qualifier} the "
+                f"column {name!r}, so they contribute nothing to {features}. "
                 f"To backfill the column, {self._remedy}"
             )
 
     def _sequence_remarks(self) -> Iterator[str]:
         source = self.view.source
-        has_order = any(a.kind in ("first", "last") for a in self.view.aggregations.values())
-        if source.sequence and has_order and (count := self._count_never_loaded(source.sequence)):
+        depends_on_order = any(a.kind in ("first", "last") for a in self.view.aggregations.values())
+        if (
+            source.sequence
+            and depends_on_order
+            and (count := self._count_never_loaded(source.sequence))
+        ):
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {source.sequence!r} "
                 f"(sequence=), so first() and last() in {self.view.name} order them by value "

@@ -39,33 +39,33 @@ class Comparison:
 
 
 def compare(
-    lake: Lake, source: Source, loaded: Iterable[pa.Table], new: Iterable[pa.Table]
+    lake: Lake, source: Source, old_batches: Iterable[pa.Table], new_batches: Iterable[pa.Table]
 ) -> Comparison:
-    """Compares a source's table with the previously ``loaded`` files plus the ``new`` files."""
+    """Compares a source's table with the previously loaded files plus the new files."""
     table, names = LakeEvents(lake, source.table), [*source.given_columns]
-    snapshot, empty, streamed = table.latest(), set(names), 0
+    snapshot, empty_columns, streamed_count = table.latest(), set(names), 0
     for rows in table.pieces(snapshot, [*names, OFFSET]):
-        empty -= {name for name in names if rows[name].null_count < rows.num_rows}
-        streamed += rows.num_rows - rows[OFFSET].null_count
-    columns = [name for name in names if name not in empty] or names
-    pieces = table.pieces(snapshot, [*names, OFFSET])
-    stored = _RowDigests.of(
-        (rows.filter(rows[OFFSET].is_null()) for rows in pieces), source, columns
+        empty_columns -= {name for name in names if rows[name].null_count < rows.num_rows}
+        streamed_count += rows.num_rows - rows[OFFSET].null_count
+    columns = [name for name in names if name not in empty_columns] or names
+    batches = table.pieces(snapshot, [*names, OFFSET])
+    stored_digests = _RowDigests.of(
+        (rows.filter(rows[OFFSET].is_null()) for rows in batches), source, columns
     )
     old_digests, new_digests = (
-        _RowDigests.of(loaded, source, columns),
-        _RowDigests.of(new, source, columns),
+        _RowDigests.of(old_batches, source, columns),
+        _RowDigests.of(new_batches, source, columns),
     )
     file_hashes = np.concatenate([old_digests.contents, new_digests.contents])
-    is_repeated = np.isin(new_digests.contents, stored.contents)
-    is_known_id = np.isin(new_digests.ids, stored.ids) & (new_digests.ids != 0)
+    is_duplicate = np.isin(new_digests.contents, stored_digests.contents)
+    is_known_id = np.isin(new_digests.ids, stored_digests.ids) & (new_digests.ids != 0)
     return Comparison(
-        added=_count_unmatched(file_hashes, stored.contents),
-        missing=_count_unmatched(stored.contents, file_hashes),
-        repeated=int(is_repeated.sum()),
-        changed=int((is_known_id & ~is_repeated).sum()),
-        streamed=streamed,
-        filled=tuple(name for name in names if name in empty & new_digests.with_values),
+        added=_count_unmatched(file_hashes, stored_digests.contents),
+        missing=_count_unmatched(stored_digests.contents, file_hashes),
+        repeated=int(is_duplicate.sum()),
+        changed=int((is_known_id & ~is_duplicate).sum()),
+        streamed=streamed_count,
+        filled=tuple(name for name in names if name in empty_columns & new_digests.with_values),
     )
 
 
@@ -83,28 +83,31 @@ def reload_remarks(
         f"tondo features ingest {source.name} FILE --replace all"
     )
     if not source.has_facts:
-        time, keys = source.event_time, (key for view in views for key in view.entity.keys)
-        columns = [*dict.fromkeys([time, *(key for key in keys if key in source.columns)])]
-        times = [micros(rows[time]) for rows in read_new([time]) if rows.num_rows]
-        first, last = min(int(t.min()) for t in times), max(int(t.max()) for t in times)
-        stored = stored_reader([Condition(time, ">=", first), Condition(time, "<=", last)])
-        matches = _count_matches(read_new(columns), stored(columns), source, columns)
-        if 2 * matches > count:  # a few events may well share their time
+        time_column, keys = source.event_time, (key for view in views for key in view.entity.keys)
+        columns = [*dict.fromkeys([time_column, *(key for key in keys if key in source.columns)])]
+        times = [micros(rows[time_column]) for rows in read_new([time_column]) if rows.num_rows]
+        min_time, max_time = min(int(t.min()) for t in times), max(int(t.max()) for t in times)
+        read_stored = stored_reader(
+            [Condition(time_column, ">=", min_time), Condition(time_column, "<=", max_time)]
+        )
+        match_count = _count_matches(read_new(columns), read_stored(columns), source, columns)
+        if 2 * match_count > count:  # a few events may well share their time
             yield (
-                f"this load contains {rows_text(matches)} with the same {', '.join(columns)} as "
-                f"stored rows, so these events may be counted twice. {hint}"
+                f"this load contains {rows_text(match_count)} with the same "
+                f"{', '.join(columns)} as stored rows, so these events may be counted twice. {hint}"
             )
         return
     columns = [*source.given_columns]
-    matches = _count_matches(read_new(columns), stored_reader(())(columns), source, columns)
-    if matches and views:
+    match_count = _count_matches(read_new(columns), stored_reader(())(columns), source, columns)
+    if match_count and views:
         yield (
-            f"{matches:,} of these rows were already in {source.table}. Features use the latest "
-            f"copy, but a model trained directly on this table sees both copies. {hint}"
+            f"{match_count:,} of these rows were already in {source.table}. Features use the "
+            f"latest copy, but a model trained directly on this table sees both copies. {hint}"
         )
-    elif matches:
+    elif match_count:
         yield (
-            f"{matches:,} of these rows were already in {source.table} and now count twice. " + hint
+            f"{match_count:,} of these rows were already in {source.table} and now count twice. "
+            + hint
         )
     elif not views:
         yield f"the new rows were appended and did not replace the existing rows. {hint}"
@@ -113,29 +116,30 @@ def reload_remarks(
 def count_copies(read: LoadReader, source: Source) -> int:
     """Counts the rows that duplicate an earlier row in all of the source's columns."""
     columns = [*source.given_columns]
-    digests = _concat([_digests(piece, source, columns) for piece in read(columns)])
+    digests = _concat([_digests(batch, source, columns) for batch in read(columns)])
     return len(digests) - len(np.unique(digests))
 
 
-def overlap_remarks(new: LoadReader, source: Source) -> Iterator[str]:
+def overlap_remarks(read_new: LoadReader, source: Source) -> Iterator[str]:
     """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
-    if copies := count_copies(new, source):
+    if duplicates := count_copies(read_new, source):
         yield (
-            f"these files contain {rows_text(copies)} identical to another row in all columns of "
-            f"{source.name}, and all copies are counted. If the files overlap, declare the id "
+            f"these files contain {rows_text(duplicates)} identical to another row in all "
+            f"columns of {source.name}, and all copies are counted. "
+            f"If the files overlap, declare the id "
             f"columns with event_id= in the source, apply it, and run: "
             f"tondo features ingest {source.name} FILE --replace all"
         )
 
 
 def _count_matches(
-    rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
+    rows: Iterable[pa.Table], other_rows: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
-    """Counts the rows whose values in ``columns`` also occur in ``others``."""
-    digests = _concat([_digests(piece, source, columns) for piece in rows])
+    """Counts the rows whose values in ``columns`` also occur in ``other_rows``."""
+    digests = _concat([_digests(batch, source, columns) for batch in rows])
     is_match = np.zeros(len(digests), dtype=bool)
-    for piece in others:
-        is_match |= np.isin(digests, _digests(piece, source, columns))
+    for batch in other_rows:
+        is_match |= np.isin(digests, _digests(batch, source, columns))
     return int(is_match.sum())
 
 
@@ -149,15 +153,15 @@ class _RowDigests:
 
     @classmethod
     def of(cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]) -> _RowDigests:
-        contents, ids, with_values = [], [], set[str]()
+        row_hashes, id_hashes, nonempty_columns = [], [], set[str]()
         for rows in pieces:
-            contents.append(_digests(rows, source, columns))
-            ids.append(np.zeros_like(contents[-1]))
+            row_hashes.append(_digests(rows, source, columns))
+            id_hashes.append(np.zeros_like(row_hashes[-1]))
             if source.id_columns and rows.num_rows:
                 has_id = non_null_mask(rows, source.id_columns)
-                ids[-1][has_id] = _digests(rows, source, source.id_columns)[has_id]
-            with_values |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
-        return cls(_concat(contents), _concat(ids), frozenset(with_values))
+                id_hashes[-1][has_id] = _digests(rows, source, source.id_columns)[has_id]
+            nonempty_columns |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
+        return cls(_concat(row_hashes), _concat(id_hashes), frozenset(nonempty_columns))
 
 
 def _digests(rows: pa.Table, source: Source, columns: Sequence[str]) -> Numbers:
@@ -173,6 +177,8 @@ def _concat(parts: Sequence[Numbers]) -> Numbers:
 def _count_unmatched(numbers: Numbers, others: Numbers) -> int:
     """Returns the size of the multiset difference ``numbers - others``."""
     values, counts = np.unique(numbers, return_counts=True)
-    ordered = np.sort(others)
-    matches = np.searchsorted(ordered, values, "right") - np.searchsorted(ordered, values)
-    return int(np.maximum(counts - matches, 0).sum())
+    sorted_others = np.sort(others)
+    match_counts = np.searchsorted(sorted_others, values, "right") - np.searchsorted(
+        sorted_others, values
+    )
+    return int(np.maximum(counts - match_counts, 0).sum())

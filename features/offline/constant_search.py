@@ -42,23 +42,25 @@ class ConstantSearch:
         """Looks for the missing constants in a batch of distinct values."""
         examples = dict.fromkeys([*self.examples, *values[:_MAX_EXAMPLES].to_pylist()])
         self.examples = [*examples][:_MAX_EXAMPLES]
-        for constant, similar in [*self.missing.items()]:
+        for constant, close_match in [*self.missing.items()]:
             if MATCHERS[self.op](values, constant).true_count:
                 del self.missing[constant]
-            elif similar is None and isinstance(constant, str):
+            elif close_match is None and isinstance(constant, str):
                 self.missing[constant] = similar_value(self.op, constant, values)
 
 
 def run_searches(searches: Sequence[ConstantSearch]) -> None:
     """Searches the data for filter constants, scanning each table at most once."""
-    by_table: dict[ColumnReader, dict[ConstantSearch, list[Expr]]] = {}
+    searches_by_table: dict[ColumnReader, dict[ConstantSearch, list[Expr]]] = {}
     for search in searches:
         for origin in search.origins:
             if origin.table is None:
                 search.add(_distinct_values(origin.expr, {}, pa.table({"row": [0]})))
             else:
-                by_table.setdefault(origin.table, {}).setdefault(search, []).append(origin.expr)
-    for table, expressions in by_table.items():
+                searches_by_table.setdefault(origin.table, {}).setdefault(search, []).append(
+                    origin.expr
+                )
+    for table, expressions in searches_by_table.items():
         try:
             _search_table(table, expressions)
         except (TondoError, pa.ArrowInvalid):  # an external table may have changed since the join
@@ -67,13 +69,15 @@ def run_searches(searches: Sequence[ConstantSearch]) -> None:
 
 
 def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list[Expr]]) -> None:
-    pending = [search for search in expressions if search.missing]
-    columns = {name for search in pending for expr in expressions[search] for name in expr.names()}
-    seen: dict[ConstantSearch, pa.Array] = {}
+    pending_searches = [search for search in expressions if search.missing]
+    columns = {
+        name for search in pending_searches for expr in expressions[search] for name in expr.names()
+    }
+    seen_values: dict[ConstantSearch, pa.Array] = {}
     rows = 0
-    for batch in _batches(table, sorted(columns)) if pending else ():
+    for batch in _batches(table, sorted(columns)) if pending_searches else ():
         values: dict[Any, pa.Array] = {}
-        for search in pending:
+        for search in pending_searches:
             if rows >= _SAMPLE_ROWS and not any(search.missing.values()):
                 search.is_partial = True
                 continue
@@ -82,20 +86,22 @@ def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list
                 if (key := structural_key(expr)) not in values:
                     values[key] = _distinct_values(expr, table.dtypes, batch)
                 # Most batches repeat the categories of the one before.
-                previous = seen.get(search, values[key][:0])
-                search.add(values[key].filter(pc.invert(pc.is_in(values[key], previous))))
-                seen[search] = values[key]
+                previous_values = seen_values.get(search, values[key][:0])
+                search.add(values[key].filter(pc.invert(pc.is_in(values[key], previous_values))))
+                seen_values[search] = values[key]
         rows += batch.num_rows
-        pending = [search for search in pending if search.missing and not search.is_partial]
-        if not pending:
+        pending_searches = [
+            search for search in pending_searches if search.missing and not search.is_partial
+        ]
+        if not pending_searches:
             return
 
 
 def _batches(table: ColumnReader, columns: list[str]) -> Iterator[pa.Table]:
     schema = pa.schema({name: to_arrow(table.dtypes[name]) for name in columns})
-    for piece in table.read(columns):
-        for start in range(0, piece.num_rows, _BATCH_ROWS):
-            yield pa.table(piece.slice(start, _BATCH_ROWS).select(columns)).cast(schema)
+    for chunk in table.read(columns):
+        for start in range(0, chunk.num_rows, _BATCH_ROWS):
+            yield pa.table(chunk.slice(start, _BATCH_ROWS).select(columns)).cast(schema)
 
 
 def _distinct_values(expr: Expr, dtypes: Mapping[str, DType], rows: pa.Table) -> pa.Array:

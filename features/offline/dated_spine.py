@@ -76,25 +76,29 @@ def write_dated_spine(
     keys, times, types = _shared_key(plan), dates.times(), spine_types(plan, time_column)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
     with scratch_beside(out) as folder, pin_snapshots(lake, snapshot_ids):
-        chunks = []
-        for number, entities in enumerate(
+        chunk_paths = []
+        for index, entities in enumerate(
             _first_events(plan, lake, dates, keys, snapshot_ids, folder)
         ):
-            chunks.append(folder / f"{number}.arrow")
+            chunk_paths.append(folder / f"{index}.arrow")
             buckets = bucket_of(entities.select(keys), _BUCKETS)
-            write_split(chunks[-1], entities, buckets, _BUCKETS)
-        header = pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
-        rows = _generate_rows(chunks, keys, times, time_column, plan.lag + (0 if inclusive else 1))
-        write_tables(out, itertools.chain([header], rows))
+            write_split(chunk_paths[-1], entities, buckets, _BUCKETS)
+        empty_table = pa.schema(
+            [(name, to_arrow(dtype)) for name, dtype in types.items()]
+        ).empty_table()
+        rows = _generate_rows(
+            chunk_paths, keys, times, time_column, plan.lag + (0 if inclusive else 1)
+        )
+        write_tables(out, itertools.chain([empty_table], rows))
     return out
 
 
 def _shared_key(plan: ServicePlan) -> tuple[str, ...]:
     keys = {view.key_columns for view in plan.views}
     if len(keys) != 1 or plan.request_columns:
-        needed = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
+        column_list = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
         raise BadInput(
-            f"the selected features must all belong to one entity, but they require {needed}",
+            f"the selected features must all belong to one entity, but they require {column_list}",
             "Select views of a single entity, or pass the rows with --spine FILE.",
         )
     return next(iter(keys))
@@ -131,17 +135,17 @@ def _valid_events(
 ) -> Iterator[pa.Table]:
     """Yields batches of events available by ``end``, excluding late and duplicate events."""
     source = view.source
-    required = (*view.entity.keys, source.event_time, source.available_at)
-    columns = tuple(dict.fromkeys((*required, *source.deciding_columns(required))))
-    where = [Condition(source.available_at, "<=", end)]
-    pieces = events_of(source, lake).pieces(snapshot, columns, where)
+    required_columns = (*view.entity.keys, source.event_time, source.available_at)
+    columns = tuple(dict.fromkeys((*required_columns, *source.deciding_columns(required_columns))))
+    conditions = [Condition(source.available_at, "<=", end)]
+    batches = events_of(source, lake).pieces(snapshot, columns, conditions)
     if source.id_columns:  # a duplicate can be in another piece, and name another entity
         paths = []
-        for number, piece in enumerate(pieces):
-            paths.append(folder / f"ids-{number}.arrow")
-            write_split(paths[-1], piece, buckets_of_ids(piece, source, _BUCKETS), _BUCKETS)
-        pieces = (read_partition(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
-    return (valid_events(piece, source) for piece in pieces if piece.num_rows)
+        for index, batch in enumerate(batches):
+            paths.append(folder / f"ids-{index}.arrow")
+            write_split(paths[-1], batch, buckets_of_ids(batch, source, _BUCKETS), _BUCKETS)
+        batches = (read_partition(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
+    return (valid_events(batch, source) for batch in batches if batch.num_rows)
 
 
 def _earliest_per_entity(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
@@ -155,18 +159,22 @@ def _earliest_per_entity(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
 
 
 def _generate_rows(
-    chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, lag: int
+    chunk_paths: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, lag: int
 ) -> Iterator[pa.Table]:
     """Yields spine rows for each entity, starting ``lag`` µs after its first event."""
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
-    for bucket in range(_BUCKETS if chunks else 0):
-        entities = _earliest_per_entity(read_partition(chunks, bucket), keys)
+    for bucket in range(_BUCKETS if chunk_paths else 0):
+        entities = _earliest_per_entity(read_partition(chunk_paths, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
         for start in range(0, entities.num_rows, size):
             batch = entities.slice(start, size)
             known_at = batch.column(_KNOWN_AT).to_numpy()
-            entity, time = np.nonzero(known_at[:, None] <= query_times - lag)
-            if len(entity):
-                column = pa.array(query_times[time]).cast(to_arrow("time"))
-                yield batch.select(keys).take(pa.array(entity)).append_column(time_column, column)
+            entity_indices, time_indices = np.nonzero(known_at[:, None] <= query_times - lag)
+            if len(entity_indices):
+                column = pa.array(query_times[time_indices]).cast(to_arrow("time"))
+                yield (
+                    batch.select(keys)
+                    .take(pa.array(entity_indices))
+                    .append_column(time_column, column)
+                )

@@ -20,7 +20,7 @@ _MAX_COLUMNS_SHOWN = 5
 
 
 def stale_value_remarks(
-    new: LoadReader, earlier: LoadReader, source: Source, views: Sequence[FeatureView]
+    read_new: LoadReader, read_earlier: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """Yields a warning for each view that now mixes new and stale values.
 
@@ -28,18 +28,18 @@ def stale_value_remarks(
     """
     for view in views if source.has_facts else ():
         fields = _LastValueFields(view, source)
-        stale = fields.stale_keys(new, earlier)
-        if not stale:
+        stale_keys = fields.stale_keys(read_new, read_earlier)
+        if not stale_keys:
             continue
-        count = sum(map(len, stale.values()))
-        columns = [*dict.fromkeys(c for name in stale for c in fields.columns_of(name))]
-        name, keys = next(iter(stale.items()))
+        count = sum(map(len, stale_keys.values()))
+        columns = [*dict.fromkeys(c for name in stale_keys for c in fields.columns_of(name))]
+        name, keys = next(iter(stale_keys.items()))
         yield (
             f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but "
             "previously had a value. Affected columns: "
             f"{', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
             f"{', …' * (len(columns) > _MAX_COLUMNS_SHOWN)} "
-            f"(example key: {fields.key_text(new, keys[0])}). last() in {view.name} keeps the "
+            f"(example key: {fields.key_text(read_new, keys[0])}). last() in {view.name} keeps the "
             "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
             f"inside last() in the feature {name}"
         )
@@ -61,21 +61,23 @@ class _LastValueFields:
         value = Aggregation("last", self._features[feature].spec.of)
         return sorted(value.columns())
 
-    def stale_keys(self, new: LoadReader, earlier: LoadReader) -> dict[str, Numbers]:
+    def stale_keys(self, read_new: LoadReader, read_earlier: LoadReader) -> dict[str, Numbers]:
         """Maps each feature to the keys that had a value but are null in the new load."""
-        empty = {name: [np.zeros(0, np.uint64)] for name in self._features}
-        filled = {name: NumberSet() for name in self._features}
-        for name, keys, has_value in self._values(new):
-            empty[name].append(keys[~has_value])
-            filled[name].add(keys[has_value])
-        candidates = {name: np.unique(np.concatenate(parts)) for name, parts in empty.items()}
-        candidates = {name: keys[~filled[name].has(keys)] for name, keys in candidates.items()}
+        null_keys = {name: [np.zeros(0, np.uint64)] for name in self._features}
+        non_null_keys = {name: NumberSet() for name in self._features}
+        for name, keys, has_value in self._values(read_new):
+            null_keys[name].append(keys[~has_value])
+            non_null_keys[name].add(keys[has_value])
+        candidates = {name: np.unique(np.concatenate(parts)) for name, parts in null_keys.items()}
+        candidates = {
+            name: keys[~non_null_keys[name].has(keys)] for name, keys in candidates.items()
+        }
         if not any(map(len, candidates.values())):
             return {}
         had_value = {name: np.zeros(len(keys), bool) for name, keys in candidates.items()}
-        for name, keys, has_value in self._values(earlier):
+        for name, keys, has_value in self._values(read_earlier):
             had_value[name] |= np.isin(candidates[name], keys[has_value])
-        return {name: candidates[name][had] for name, had in had_value.items() if had.any()}
+        return {name: candidates[name][mask] for name, mask in had_value.items() if mask.any()}
 
     def key_text(self, read: LoadReader, digest: np.uint64) -> str:
         """Finds the key with this digest and formats it, such as ``user=ann``."""
@@ -87,8 +89,8 @@ class _LastValueFields:
     def _values(self, read: LoadReader) -> Iterator[tuple[str, Numbers, Mask]]:
         """Yields (feature name, key hashes, non-null mask) for each batch and feature."""
         names = list(self._source.columns)
-        for piece in read(names) if self._features else ():
-            rows = deduplicate_facts(piece, self._view)
+        for batch in read(names) if self._features else ():
+            rows = deduplicate_facts(batch, self._view)
             columns, keys = typed_columns(rows, self._source, names), self._digests(rows)
             has_key = non_null_mask(rows, self._view.entity.keys)
             for name, feature in self._features.items():

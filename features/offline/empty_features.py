@@ -21,37 +21,42 @@ _MAX_NAMES = 5
 
 def names_with_verb(names: Sequence[str]) -> str:
     """Formats the first few names, followed by "is" or "are"."""
-    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-    return f"{', '.join(names[:_MAX_NAMES])}{more} {'is' if len(names) == 1 else 'are'}"
+    suffix = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return f"{', '.join(names[:_MAX_NAMES])}{suffix} {'is' if len(names) == 1 else 'are'}"
 
 
-def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
+def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
     """Reports features that are null, or are zero counts, in every row of a join result."""
-    counts = {
+    count_columns = {
         f"{view.role}__{name}"
         for view in plan.views
         for name, aggregation in view.aggregations.items()
         if aggregation.kind in COUNTS
     }
-    empty, has_rows = {output.column: output.ref for output in plan.outputs}, False
-    for batch in result_batches(joined, list(empty)):
+    empty_columns, has_rows = {output.column: output.ref for output in plan.outputs}, False
+    for batch in result_batches(result_path, list(empty_columns)):
         has_rows = has_rows or batch.num_rows > 0
-        empty = {c: ref for c, ref in empty.items() if _is_empty(batch.column(c), c in counts)}
-        if not empty:  # usually after the first batch
+        empty_columns = {
+            c: ref
+            for c, ref in empty_columns.items()
+            if _is_empty(batch.column(c), c in count_columns)
+        }
+        if not empty_columns:  # usually after the first batch
             return []
     if not has_rows:
         return ["The result has no rows."]
     return [
-        f"{names_with_verb(list(empty.values()))} empty in every row. Check that the spine's keys "
+        f"{names_with_verb(list(empty_columns.values()))} empty in every row. "
+        "Check that the spine's keys "
         "match the event keys, that its timestamps fall within the data's time range, and that "
         "the features' filters match at least one event."
     ]
 
 
-def is_always_null(joined: Path, column: str) -> bool:
+def is_always_null(result_path: Path, column: str) -> bool:
     """Checks whether a column is entirely null. Returns False for an empty result."""
     has_rows = False
-    for batch in result_batches(joined, [column]):
+    for batch in result_batches(result_path, [column]):
         if batch.column(column).null_count < batch.num_rows:
             return False
         has_rows = has_rows or batch.num_rows > 0
@@ -74,16 +79,16 @@ def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
         with parquet.ParquetFile(path, pre_buffer=False) as file:
             yield from file.iter_batches(columns=columns)
     elif path.suffix.lower() == ".csv":
-        as_text = csv.ConvertOptions(
+        convert_options = csv.ConvertOptions(
             include_columns=columns,
             column_types=dict.fromkeys(columns, pa.string()),
             null_values=[""],
             strings_can_be_null=True,
             quoted_strings_can_be_null=False,
         )
-        parsing = csv.ParseOptions(newlines_in_values=True)
-        blocks = csv.ReadOptions(block_size=1 << 24)  # a row must fit in one block
-        with csv.open_csv(path, blocks, parsing, as_text) as reader:
+        parse_options = csv.ParseOptions(newlines_in_values=True)
+        read_options = csv.ReadOptions(block_size=1 << 24)  # a row must fit in one block
+        with csv.open_csv(path, read_options, parse_options, convert_options) as reader:
             yield from reader
     else:
         with pa.memory_map(str(path)) as file:
@@ -92,35 +97,41 @@ def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
 
 
 def outdated_features(
-    view: FeatureView, lake: Lake, cut: int, now: int
+    view: FeatureView, lake: Lake, cutoff: int, now: int
 ) -> tuple[list[str], int | None]:
     """Returns the features whose events have all expired, and the latest event time.
 
-    Without a stream, only events that were available before ``cut`` are served. All in UTC µs.
+    Without a stream, only events that were available before ``cutoff`` are served. All in UTC µs.
     """
-    starts = {}
+    window_starts = {}
     for name, aggregation in view.aggregations.items():
         if (window := aggregation.window) is not None:
-            starts[name] = window_start(now, window, hop_of(window, view.hop))
+            window_starts[name] = window_start(now, window, hop_of(window, view.hop))
         elif view.ttl is not None:
-            starts[name] = now - view.ttl
-    newest = _newest_event(view, lake, cut, max(starts.values())) if starts else None
-    return [name for name, start in starts.items() if newest is not None and newest < start], newest
+            window_starts[name] = now - view.ttl
+    latest_time = (
+        _newest_event(view, lake, cutoff, max(window_starts.values())) if window_starts else None
+    )
+    return [
+        name
+        for name, start in window_starts.items()
+        if latest_time is not None and latest_time < start
+    ], latest_time
 
 
-def _newest_event(view: FeatureView, lake: Lake, cut: int, threshold: int) -> int | None:
+def _newest_event(view: FeatureView, lake: Lake, cutoff: int, threshold: int) -> int | None:
     """Returns the newest event time, or None. Stops early at any time >= ``threshold``."""
     source = view.source
     table, column = events_of(source, lake), source.event_time
     snapshot = table.latest()
-    conditions = [] if source.stream else [Condition(source.available_at, "<", cut)]
+    conditions = [] if source.stream else [Condition(source.available_at, "<", cutoff)]
     # Fresh data is the usual case, and needs only the newest files.
-    for piece in table.pieces(
+    for batch in table.pieces(
         snapshot, [column], [*conditions, Condition(column, ">=", threshold)]
     ):
-        if piece.num_rows:
-            return int(micros(piece.column(column)).max())
+        if batch.num_rows:
+            return int(micros(batch.column(column)).max())
     times = (
-        piece.column(column).drop_null() for piece in table.pieces(snapshot, [column], conditions)
+        batch.column(column).drop_null() for batch in table.pieces(snapshot, [column], conditions)
     )
-    return max((int(micros(each).max()) for each in times if len(each)), default=None)
+    return max((int(micros(chunk).max()) for chunk in times if len(chunk)), default=None)

@@ -59,18 +59,20 @@ class EventFiles:
         """The number of events in all files."""
         return sum(file.rows for file in self.files)
 
-    def is_bucketed_for(self, view: ViewPlan, buckets: int) -> bool:
+    def is_bucketed_for(self, view: ViewPlan, bucket_count: int) -> bool:
         """Checks whether the table's existing bucketing can be reused for a view.
 
         The table must be bucketed by the view's key, and its bucket count must be a multiple of
-        ``buckets``. This works because ``hash % 4 == hash % 16 % 4``.
+        ``bucket_count``. This works because ``hash % 4 == hash % 16 % 4``.
         """
         keys = view.view.entity.keys
-        return keys == (self.bucket_by,) and self.buckets % buckets == 0
+        return keys == (self.bucket_by,) and self.buckets % bucket_count == 0
 
-    def of_bucket(self, bucket: int, buckets: int) -> tuple[EventFile, ...]:
+    def of_bucket(self, bucket: int, bucket_count: int) -> tuple[EventFile, ...]:
         """Returns the files in a bucket. Files with null keys are excluded."""
-        return tuple(f for f in self.files if f.bucket is not None and f.bucket % buckets == bucket)
+        return tuple(
+            f for f in self.files if f.bucket is not None and f.bucket % bucket_count == bucket
+        )
 
 
 def group_files(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]]:
@@ -112,9 +114,9 @@ def _read_file(
     table = table.select(columns)
     mask = np.ones(table.num_rows, dtype=bool)
     for path in duplicate_files:
-        numbers = open_partition(path, 0).column(0).to_numpy()
-        low, high = np.searchsorted(numbers, [file.first, file.first + table.num_rows])
-        mask[numbers[low:high] - file.first] = False
+        row_numbers = open_partition(path, 0).column(0).to_numpy()
+        low, high = np.searchsorted(row_numbers, [file.first, file.first + table.num_rows])
+        mask[row_numbers[low:high] - file.first] = False
     return table if mask.all() else table.filter(pa.array(mask))
 
 
@@ -141,9 +143,9 @@ class LakeEvents:
             hint = "Run `tondo features ingest SOURCE FILE` to create it."
             raise NotFound(error.what, hint) from None
 
-    def as_of(self, moment: int) -> int:
-        """Returns the snapshot that was current at ``moment``."""
-        return self._lake.history(self._name).as_of(moment)
+    def as_of(self, timestamp: int) -> int:
+        """Returns the snapshot that was current at ``timestamp``."""
+        return self._lake.history(self._name).as_of(timestamp)
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()

@@ -23,16 +23,16 @@ ExchangePath = Path | str
 
 
 def write_split(
-    path: ExchangePath, table: pa.Table, partition_ids: npt.NDArray[np.int64], partitions: int
+    path: ExchangePath, table: pa.Table, partition_ids: npt.NDArray[np.int64], partition_count: int
 ) -> list[int]:
     """Writes one batch per partition, preserving row order. Returns the batch sizes."""
     # NumPy sorts numbers of up to 16 bits by counting, which is ten times as fast.
-    order = np.argsort(partition_ids.astype(np.min_scalar_type(partitions)), kind="stable")
-    ordered = table.take(pa.array(order)).combine_chunks()
-    boundaries = np.searchsorted(partition_ids[order], np.arange(partitions + 1)).tolist()
+    order = np.argsort(partition_ids.astype(np.min_scalar_type(partition_count)), kind="stable")
+    sorted_table = table.take(pa.array(order)).combine_chunks()
+    boundaries = np.searchsorted(partition_ids[order], np.arange(partition_count + 1)).tolist()
     with _open_writer(path, table.schema) as writer:
         for start, end in itertools.pairwise(boundaries):
-            writer.write_batch(_one_batch(ordered.slice(start, end - start)))
+            writer.write_batch(_one_batch(sorted_table.slice(start, end - start)))
     return [end - start for start, end in itertools.pairwise(boundaries)]
 
 
@@ -71,8 +71,8 @@ def open_exchange(path: ExchangePath) -> pa.ipc.RecordBatchFileReader:
 
 @contextmanager
 def _open_writer(path: ExchangePath, schema: pa.Schema) -> Iterator[pa.ipc.RecordBatchFileWriter]:
-    files, name = file_system(str(path))
-    with new_file(files, name) as sink, pa.ipc.new_file(sink, schema) as writer:
+    filesystem, name = file_system(str(path))
+    with new_file(filesystem, name) as sink, pa.ipc.new_file(sink, schema) as writer:
         yield writer
 
 

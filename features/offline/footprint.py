@@ -49,19 +49,24 @@ class Footprint:
         """
         if not history.snapshots:
             return self
-        new = [(after.at, rows) for _, after, rows in iter_batch_loads(history, self.last is None)]
-        totals = accumulate((rows for _, rows in new), initial=self._total(len(self.load_times)))
+        new_loads = [
+            (snapshot.at, rows)
+            for _, snapshot, rows in iter_batch_loads(history, self.last is None)
+        ]
+        totals = accumulate(
+            (rows for _, rows in new_loads), initial=self._total(len(self.load_times))
+        )
         return replace(
             self,
             last=history.snapshots[-1],
             marks={key: value for key, value in summary.items() if key.startswith(MARK_PREFIX)},
-            load_times=(*self.load_times, *(at for at, _ in new)),
+            load_times=(*self.load_times, *(load_time for load_time, _ in new_loads)),
             load_totals=(*self.load_totals, *list(totals)[1:]),
             replaced_bytes=self.replaced_bytes + _replaced_bytes(history),
         )
 
-    def _total(self, count: int) -> int:
-        return self.load_totals[count - 1] if count else 0
+    def _total(self, load_count: int) -> int:
+        return self.load_totals[load_count - 1] if load_count else 0
 
 
 def iter_batch_loads(
@@ -72,23 +77,25 @@ def iter_batch_loads(
     Skips snapshots whose predecessor has expired, because the difference is unknown.
     """
     snapshots = history.snapshots
-    steps: list[tuple[Snapshot | None, Snapshot]] = [
-        (before, after) for before, after in pairwise(snapshots) if before.until == after.at
+    snapshot_pairs: list[tuple[Snapshot | None, Snapshot]] = [
+        (parent, snapshot)
+        for parent, snapshot in pairwise(snapshots)
+        if parent.until == snapshot.at
     ]
     if is_complete and snapshots and snapshots[0].at == history.begun:
-        steps.insert(0, (None, snapshots[0]))
-    for before, after in steps:
-        rows = after.rows + after.removed_rows - after.repeated_rows
-        rows -= 0 if before is None else before.rows
-        if rows > 0 and not _STREAM_DIGEST.fullmatch(after.digest):
-            yield None if before is None else before.id, after, rows
+        snapshot_pairs.insert(0, (None, snapshots[0]))
+    for parent, snapshot in snapshot_pairs:
+        rows = snapshot.rows + snapshot.removed_rows - snapshot.repeated_rows
+        rows -= 0 if parent is None else parent.rows
+        if rows > 0 and not _STREAM_DIGEST.fullmatch(snapshot.digest):
+            yield None if parent is None else parent.id, snapshot, rows
 
 
 def _replaced_bytes(history: History) -> int:
     return sum(
-        after.removed_bytes
-        for before, after in pairwise(history.snapshots)
-        if after.removed_rows
-        and after.rows + after.removed_rows > before.rows  # keep= only removes
-        and before.until == after.at
+        snapshot.removed_bytes
+        for parent, snapshot in pairwise(history.snapshots)
+        if snapshot.removed_rows
+        and snapshot.rows + snapshot.removed_rows > parent.rows  # keep= only removes
+        and parent.until == snapshot.at
     )

@@ -148,17 +148,19 @@ def ingest(
     (validator.duplicates,) = find_duplicates(
         lake, validator, [whole_files(plan.todo)], again=again
     )
-    with known_rows(lake, source, again) as known:
-        new = _yield_then_store_dead_letters(
-            lake, plan, validator, iter_valid_batches(plan, validator, progress, known)
+    with known_rows(lake, source, again) as stored_rows:
+        new_batches = _yield_then_store_dead_letters(
+            lake, plan, validator, iter_valid_batches(plan, validator, progress, stored_rows)
         )
         try:
-            snapshot = lake.append(source.table, new, digest=plan.digest, summary=plan.marks)
+            snapshot = lake.append(
+                source.table, new_batches, digest=plan.digest, summary=plan.marks
+            )
         except Conflict:
             if again or not set(plan.digests) <= lake.describe(source.table).digests:
                 raise
             return noop_report(lake, plan)
-    return plan.report(validator.counts, snapshot, known=known.count)
+    return plan.report(validator.counts, snapshot, known=stored_rows.count)
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,31 +189,31 @@ class IngestPlan:
         known: int = 0,
     ) -> IngestReport:
         """Builds the report for a committed load, including any additional ``remarks``."""
-        skipped, conflicting = known if self.source.event_id else 0, counts["conflicting"]
-        broken = {
+        skipped_count, conflict_count = known if self.source.event_id else 0, counts["conflicting"]
+        violation_counts = {
             key.removeprefix(RULE_VIOLATION_PREFIX): n
             for key, n in counts.items()
             if key.startswith(RULE_VIOLATION_PREFIX)
         }
         return IngestReport(
             self.source.table,
-            counts["accepted"] - skipped - conflicting,
+            counts["accepted"] - skipped_count - conflict_count,
             counts["refused"],
             counts["malformed"],
             snapshot,
             skipped=self.skipped,
             left_out=self.left_out,
-            known=skipped,
-            doubled=known - skipped,
+            known=skipped_count,
+            doubled=known - skipped_count,
             remarks=(
                 *self.remarks,
                 *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
-                *_violation_remarks(self.source, counts.get("unexpected", 0), broken),
-                *_conflict_remarks(self.source, conflicting),
+                *_violation_remarks(self.source, counts.get("unexpected", 0), violation_counts),
+                *_conflict_remarks(self.source, conflict_count),
                 *_redelivery_remarks(self.source, counts.get("redelivered", 0)),
             ),
-            conflicting=conflicting,
-            broken_rules={} if self.source.keeps_unexpected else broken,
+            conflicting=conflict_count,
+            broken_rules={} if self.source.keeps_unexpected else violation_counts,
         )
 
 
@@ -258,31 +260,35 @@ def plan_ingest(
     selects previously loaded files, but deduplicates identical inputs.
     """
     paths = list(paths)
-    source, rows, skipped_columns = open_rows(lake, source, paths, format, needed)
+    source, readers, skipped_columns = open_rows(lake, source, paths, format, needed)
     lake.create(source_table(source))
     table = lake.describe(source.table)
-    digests = {part.file: digest_of(part, source) for part in rows}
+    digests = {reader.file: digest_of(reader, source) for reader in readers}
     format = (format or Format()).over(source.format)
-    skip = SkippedFiles()
+    skipped_files = SkippedFiles()
     if not (again or replacing):
         has_folder = any(map(os.path.isdir, paths))
-        skip = files_to_skip(lake, table, source, digests.values(), format, has_folder=has_folder)
-    new = {digest: file for file, digest in digests.items() if digest not in skip.digests}
-    files = set(digests if again else new.values())
+        skipped_files = files_to_skip(
+            lake, table, source, digests.values(), format, has_folder=has_folder
+        )
+    new_files = {
+        digest: file for file, digest in digests.items() if digest not in skipped_files.digests
+    }
+    files = set(digests if again else new_files.values())
     # A table takes each digest only once, so one that may come again is recorded with a suffix.
-    recorded = (
+    recorded_digests = (
         f"{digest}@{table.snapshot}" if source.has_facts or digest in table.digests else digest
-        for digest in new
+        for digest in new_files
     )
     return IngestPlan(
         source,
-        todo=tuple(part for part in rows if part.file in files),
-        skipped=tuple(str(part.file.path) for part in rows if part.file not in files),
+        todo=tuple(reader for reader in readers if reader.file in files),
+        skipped=tuple(str(reader.file.path) for reader in readers if reader.file not in files),
         digests=tuple(digests.values()),
-        digest=" ".join(recorded),
+        digest=" ".join(recorded_digests),
         left_out=skipped_columns,
         is_first=not table.rows,
-        remarks=skip.remarks,
+        remarks=skipped_files.remarks,
         marks=marks_for_append(table, source, format),
     )
 
@@ -292,7 +298,7 @@ def open_rows(
     source: Source,
     paths: Iterable[str | Path],
     format: Format | None = None,
-    needed: RequiredColumns | None = None,
+    required_columns: RequiredColumns | None = None,
 ) -> tuple[Source, list[TypedRows], Mapping[str, str]]:
     """Opens input files. Returns (source with resolved schema, readers, skipped columns).
 
@@ -309,14 +315,16 @@ def open_rows(
     files = [*{os.path.abspath(file.path): file for file in data_files(paths)}.values()]
     format = (format or Format()).over(source.format)
     skipped_columns: Mapping[str, str] = {}
-    required: Collection[str] | None = None
+    required_names: Collection[str] | None = None
     if source.schema is None:
-        required = {*source.named_columns, *(needed or {})}
-        source, skipped_columns = with_open_schema(lake, source, files, format, needed or {})
+        required_names = {*source.named_columns, *(required_columns or {})}
+        source, skipped_columns = with_open_schema(
+            lake, source, files, format, required_columns or {}
+        )
     readers = []
     for file in files:
         rows = TypedRows.of(file, source.columns, format)
-        _check_columns(rows, source, required)
+        _check_columns(rows, source, required_names)
         reason = f"not in the schema of {source.name}"
         skipped_columns = {
             **skipped_columns,
@@ -326,28 +334,32 @@ def open_rows(
     return source, readers, skipped_columns
 
 
-def _check_columns(rows: TypedRows, source: Source, required: Collection[str] | None) -> None:
+def _check_columns(rows: TypedRows, source: Source, required_names: Collection[str] | None) -> None:
     """Raises BadInput for missing columns. JSON input requires only the timestamp columns."""
     is_json = rows.file.kind == "json"
-    if required is None:
-        required = (source.event_time, source.available_at) if is_json else source.given_columns
+    if required_names is None:
+        required_names = (
+            (source.event_time, source.available_at) if is_json else source.given_columns
+        )
     if is_json and not rows.reader.names:
         return  # a file without rows
-    missing = [n for n in source.given_columns if n in required and n not in rows.columns]
-    if missing:
+    missing_names = [
+        n for n in source.given_columns if n in required_names and n not in rows.columns
+    ]
+    if missing_names:
         raise BadInput(
-            f"{rows.file.name} has no column {', '.join(map(repr, missing))}",
-            did_you_mean(missing[0], rows.reader.names, "columns of the file"),
+            f"{rows.file.name} has no column {', '.join(map(repr, missing_names))}",
+            did_you_mean(missing_names[0], rows.reader.names, "columns of the file"),
         )
 
 
 def digest_of(rows: TypedRows, source: Source) -> str:
     """Hashes a file's contents and any partition values in its path."""
     digest = file_digest(rows.file.path)
-    folders = {n: v for n, v in rows.file.folders.items() if n in source.columns}
-    if not folders.keys() - rows.names.keys():
+    partition_values = {n: v for n, v in rows.file.folders.items() if n in source.columns}
+    if not partition_values.keys() - rows.names.keys():
         return digest
-    text = f"{digest} {sorted(folders.items())}"
+    text = f"{digest} {sorted(partition_values.items())}"
     return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
 
 
@@ -369,7 +381,7 @@ class RowValidator:
     duplicates: Ints | None = None
     _position: int = field(default=0, init=False)
 
-    def accept(self, rows: pa.Table, file: str, known: KnownRows | None = None) -> pa.Table:
+    def accept(self, rows: pa.Table, file: str, stored_rows: KnownRows | None = None) -> pa.Table:
         """Returns the valid new rows, and collects invalid rows as dead letters."""
         if self.source.available_at == APPENDED:  # files have no append time: use the event time
             index = rows.column_names.index(APPENDED)
@@ -379,56 +391,56 @@ class RowValidator:
             rows = with_times(rows, ALWAYS if self.first else now, now)
         event_times = rows.column(self.source.event_time)
         available_times = rows.column(self.source.available_at).cast(pa.int64())
-        no_event = event_times.is_null().to_numpy()
-        no_available = available_times.is_null().to_numpy()
-        malformed = no_event | no_available
-        in_future = (
-            pc.fill_null(pc.greater(available_times, self.latest), False).to_numpy() & ~malformed
+        lacks_event_time = event_times.is_null().to_numpy()
+        lacks_available_at = available_times.is_null().to_numpy()
+        is_malformed = lacks_event_time | lacks_available_at
+        is_future = (
+            pc.fill_null(pc.greater(available_times, self.latest), False).to_numpy() & ~is_malformed
         )
-        violations = self._find_violations(rows, malformed | in_future)
-        violates = np.any([np.zeros_like(in_future), *violations.values()], axis=0)
+        violations = self._find_violations(rows, is_malformed | is_future)
+        has_violation = np.any([np.zeros_like(is_future), *violations.values()], axis=0)
         keeps_violations = self.source.keeps_unexpected
-        is_rejected = malformed | in_future | (violates & (not keeps_violations))
-        malformed_count, rejected_count = int(malformed.sum()), int(is_rejected.sum())
+        is_rejected = is_malformed | is_future | (has_violation & (not keeps_violations))
+        malformed_count, rejected_count = int(is_malformed.sum()), int(is_rejected.sum())
         self.counts.update(
             accepted=rows.num_rows - rejected_count,
             malformed=malformed_count,
             refused=rejected_count - malformed_count,
         )
-        self.counts["unexpected"] += int(violates.sum()) * keeps_violations
+        self.counts["unexpected"] += int(has_violation.sum()) * keeps_violations
         for reason, mask in (
-            (f"no {self.source.event_time}", no_event),
-            (f"no {self.source.available_at}", no_available & ~no_event),
-            (future_event_reason(self.source, self.tolerance), in_future),
+            (f"no {self.source.event_time}", lacks_event_time),
+            (f"no {self.source.available_at}", lacks_available_at & ~lacks_event_time),
+            (future_event_reason(self.source, self.tolerance), is_future),
             *violations.items(),
         ):
             if mask.any():
                 self._add_dead_letters(rows.filter(pa.array(mask)), reason, file)
         self.counts.update({reason: int(mask.sum()) for reason, mask in violations.items()})
-        valid = rows.filter(pa.array(~is_rejected)) if is_rejected.any() else rows
-        if known is None:
-            return valid
-        new, conflicting_rows = known.split(valid)
-        self.counts["redelivered"] = known.redelivered
+        valid_rows = rows.filter(pa.array(~is_rejected)) if is_rejected.any() else rows
+        if stored_rows is None:
+            return valid_rows
+        new_rows, conflicting_rows = stored_rows.split(valid_rows)
+        self.counts["redelivered"] = stored_rows.redelivered
         if conflicting_rows.num_rows:
             self.counts["conflicting"] += conflicting_rows.num_rows
             self._add_dead_letters(conflicting_rows, conflict_reason(self.source), file)
-        return new
+        return new_rows
 
-    def _add_dead_letters(self, letters: pa.Table, reason: str, file: str) -> None:
+    def _add_dead_letters(self, dead_letters: pa.Table, reason: str, file: str) -> None:
         for name, text in ((REASON_COLUMN, reason), (FILE_COLUMN, file)):
-            letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
-        self.dead.append(letters)
+            dead_letters = dead_letters.append_column(name, pa.repeat(text, dead_letters.num_rows))
+        self.dead.append(dead_letters)
 
-    def _find_violations(self, rows: pa.Table, excluded: Mask) -> dict[str, Mask]:
-        """Returns a mask of rule violations per reason, ignoring the rows in ``excluded``."""
+    def _find_violations(self, rows: pa.Table, skip_mask: Mask) -> dict[str, Mask]:
+        """Returns a mask of rule violations per reason, ignoring the rows in ``skip_mask``."""
         masks: dict[str, Mask] = {}
         if self.source.expect is None:
             return masks
         arrays = {name: rows.column(name).combine_chunks() for name in rows.column_names}
         reasons = self._next_duplicates(rows.num_rows) | self.source.unexpected(arrays)
         for row, reason in reasons.items():
-            if not excluded[row]:
+            if not skip_mask[row]:
                 if reason not in masks:
                     masks[reason] = np.zeros(rows.num_rows, dtype=np.bool_)
                 masks[reason][row] = True
@@ -468,25 +480,27 @@ def find_duplicates(
     source = validator.source
     if not source.unique_columns:
         return [None] * len(shards)
-    starts = [0] * len(shards)
+    shard_offsets = [0] * len(shards)
 
-    def read() -> Iterator[pa.Table]:
+    def read_batches() -> Iterator[pa.Table]:
         position = 0
         for index, shard in enumerate(shards):
-            starts[index] = position
-            for file, groups in shard:
-                for rows in replace(file, remarks=Remarks()).tables(groups):
+            shard_offsets[index] = position
+            for file, row_groups in shard:
+                for rows in replace(file, remarks=Remarks()).tables(row_groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
-                    trial = RowValidator(source, validator.latest, validator.tolerance)
-                    yield trial.accept(rows.append_column(POSITION, positions), "", stored_ids)
+                    scratch_validator = RowValidator(source, validator.latest, validator.tolerance)
+                    yield scratch_validator.accept(
+                        rows.append_column(POSITION, positions), "", stored_ids
+                    )
 
-    with known_rows(lake, source, again) as known:
-        stored_ids = known if source.event_id and span is None else None
+    with known_rows(lake, source, again) as stored_rows:
+        stored_ids = stored_rows if source.event_id and span is None else None
         folder = getattr(lake, "root", None)
-        duplicates = duplicate_positions(read, source, known, span or (0, 0), folder)
-    parts = np.split(duplicates, np.searchsorted(duplicates, starts[1:]))
-    return [part - start for part, start in zip(parts, starts, strict=False)]
+        duplicates = duplicate_positions(read_batches, source, stored_rows, span or (0, 0), folder)
+    parts = np.split(duplicates, np.searchsorted(duplicates, shard_offsets[1:]))
+    return [part - start for part, start in zip(parts, shard_offsets, strict=False)]
 
 
 def conflict_reason(source: Source) -> str:
@@ -507,19 +521,26 @@ def dead_letter_name(source: Source) -> str:
 
 
 def store_dead_letters(
-    lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str, accepted: int = 0
+    lake: Lake,
+    source: Source,
+    dead_letters: Sequence[pa.Table],
+    digest: str,
+    accepted_count: int = 0,
 ) -> None:
     """Writes dead letters, unless ``digest`` was already written.
 
-    ``accepted`` is the number of dead letters that were also loaded into the source's table.
+    ``accepted_count`` is the number of dead letters that were also loaded into the source's table.
     """
-    if not letters:
+    if not dead_letters:
         return
     table = dead_letter_table(source)
     lake.create(table)
     try:
         lake.append(
-            table.name, list(letters), digest=digest, summary={REPEATED_ROWS_KEY: str(accepted)}
+            table.name,
+            list(dead_letters),
+            digest=digest,
+            summary={REPEATED_ROWS_KEY: str(accepted_count)},
         )
     except Conflict:
         return  # an earlier attempt stored them, but did not finish
@@ -529,24 +550,24 @@ def iter_valid_batches(
     plan: IngestPlan,
     validator: RowValidator,
     progress: ProgressCallback | None,
-    known: KnownRows | None = None,
+    stored_rows: KnownRows | None = None,
 ) -> Iterator[pa.Table]:
     """Yields the valid rows of all pending files, counting them in ``validator``."""
     task, rows_read = f"ingest {plan.source.name}", 0
-    total = sum(rows.reader.rows for rows in plan.todo)
+    total_rows = sum(rows.reader.rows for rows in plan.todo)
     for rows in plan.todo:
         for table in rows.tables():
-            yield validator.accept(table, rows.file.name, known)
+            yield validator.accept(table, rows.file.name, stored_rows)
             rows_read += table.num_rows
             if progress is not None:
-                progress(task, rows_read, max(rows_read, total))
+                progress(task, rows_read, max(rows_read, total_rows))
 
 
 def _yield_then_store_dead_letters(
-    lake: Lake, plan: IngestPlan, validator: RowValidator, pieces: Iterator[pa.Table]
+    lake: Lake, plan: IngestPlan, validator: RowValidator, batches: Iterator[pa.Table]
 ) -> Iterator[pa.Table]:
-    """Yields ``pieces``, then stores the dead letters before the rows are committed."""
-    yield from pieces
+    """Yields ``batches``, then stores the dead letters before the rows are committed."""
+    yield from batches
     store_dead_letters(
         lake, plan.source, validator.dead, plan.digest, validator.counts["unexpected"]
     )
@@ -591,29 +612,31 @@ def replace_range(
     now = (clock or SystemClock()).now()
     validator = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
     (validator.duplicates,) = find_duplicates(lake, validator, [whole_files(plan.todo)], span=span)
-    time, table, conditions = (
+    time_column, table, conditions = (
         source.event_time,
         LakeEvents(lake, source.table),
         range_conditions(source, span),
     )
-    missing = _missing_columns(lake, plan)
-    columns = [*dict.fromkeys([*missing, *source.given_columns])]
+    missing_columns = _missing_columns(lake, plan)
+    columns = [*dict.fromkeys([*missing_columns, *source.given_columns])]
     old_days, new_days = Counter[int](), Counter[int]()
     old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
-    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *columns])], conditions):
-        old_days.update(rows_by_day([piece[time]]))
-        old_values.update(value_counts(piece, columns))
-        old_rows += piece.num_rows
+    for batch in table.pieces(
+        table.latest(), [*dict.fromkeys([time_column, *columns])], conditions
+    ):
+        old_days.update(rows_by_day([batch[time_column]]))
+        old_values.update(value_counts(batch, columns))
+        old_rows += batch.num_rows
     format = (format or Format()).over(source.format)
     day_remarks = tuple(utc_day_remarks(span, format.zone))
 
-    def validate_rows(known: KnownRows) -> Iterator[pa.Table]:
-        has_outside_id = known.ids_outside(*span)
+    def validate_rows(stored_rows: KnownRows) -> Iterator[pa.Table]:
+        has_outside_id = stored_rows.ids_outside(*span)
         duplicates = []
         for rows in _check_in_range(
             source, span, iter_valid_batches(plan, validator, progress), day_remarks
         ):
-            new_days.update(rows_by_day([rows[time]]))
+            new_days.update(rows_by_day([rows[time_column]]))
             new_values.update(value_counts(rows, columns))
             if source.event_id:
                 duplicates.append(rows.filter(pa.array(has_outside_id(rows))))
@@ -625,22 +648,26 @@ def replace_range(
                 "Nothing was changed. To check the files, run: tondo features preview FILE",
             )
         reasons = Counter(
-            reason for letters in validator.dead for reason in letters[REASON_COLUMN].to_pylist()
+            reason
+            for dead_letters in validator.dead
+            for reason in dead_letters[REASON_COLUMN].to_pylist()
         )
         if not source.has_facts:
             check_no_emptied_days(
-                old_days, new_days, (each[time] for each in validator.dead), reasons
+                old_days, new_days, (each[time_column] for each in validator.dead), reasons
             )
         if new_days:  # otherwise whole rows are removed on purpose
-            at_risk = {
-                name: consumer for name, consumer in (readers or {}).items() if name in missing
+            at_risk_columns = {
+                name: consumer
+                for name, consumer in (readers or {}).items()
+                if name in missing_columns
             }
-            check_no_erased_columns(source, old_values, new_values, at_risk)
+            check_no_erased_columns(source, old_values, new_values, at_risk_columns)
         if source.event_id:
             check_no_revived_duplicates(table, source, conditions, span, has_outside_id, duplicates)
 
-    with known_rows(lake, source) as known:
-        rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(known))
+    with known_rows(lake, source) as stored_rows:
+        rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(stored_rows))
         summary = {**plan.marks, REPLACED_AT_KEY: str(now)}
         if span == ALL_TIME:
             summary |= marks_for_replace_all(
@@ -652,7 +679,11 @@ def replace_range(
         *report.remarks,
         *day_remarks,
         *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
-        *(erased_value_remarks(source.table, old_values, new_values, missing) if new_days else ()),
+        *(
+            erased_value_remarks(source.table, old_values, new_values, missing_columns)
+            if new_days
+            else ()
+        ),
         *_outside_duplicate_remarks(source, validator.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
@@ -661,12 +692,12 @@ def replace_range(
 def _missing_columns(lake: Lake, plan: IngestPlan) -> list[str]:
     """Returns the table's columns that are missing from the source or from any file."""
     source = plan.source
-    omitted = [
+    omitted_columns = [
         name
         for name in source.given_columns
         if any(name not in rows.names and name not in rows.file.folders for rows in plan.todo)
     ]
-    return [*undeclared_columns(lake.describe(source.table), source), *omitted]
+    return [*undeclared_columns(lake.describe(source.table), source), *omitted_columns]
 
 
 def range_conditions(source: Source, span: TimeRange) -> list[Condition]:
@@ -687,14 +718,14 @@ def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[str]:
 
 
 def _check_in_range(
-    source: Source, span: TimeRange, pieces: Iterator[pa.Table], remarks: Sequence[str]
+    source: Source, span: TimeRange, batches: Iterator[pa.Table], remarks: Sequence[str]
 ) -> Iterator[pa.Table]:
     start, end = span
-    for rows in pieces:
+    for rows in batches:
         times = rows.column(source.event_time).cast(pa.int64())
-        outside = pc.or_(pc.less(times, start), pc.greater_equal(times, end))
-        if pc.any(outside).as_py():
-            time = rows.filter(outside).column(source.event_time)[0].as_py()
+        is_outside = pc.or_(pc.less(times, start), pc.greater_equal(times, end))
+        if pc.any(is_outside).as_py():
+            time = rows.filter(is_outside).column(source.event_time)[0].as_py()
             raise BadInput(
                 f"a row with {source.event_time} {time} is outside the range to replace",
                 "Widen the range to cover all rows in the files, or remove the rows outside it."

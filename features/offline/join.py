@@ -96,9 +96,9 @@ def join_local(
     **options: Any,
 ) -> JoinReport:
     """Runs a point-in-time join in this process. See ``Join`` for the ``options``."""
-    threads = min(pa.cpu_count(), MAX_THREADS)
-    run = thread_runner(progress, threads)
-    return run_join(plan, lake, spine, Path(out), run, threads, **options)
+    thread_count = min(pa.cpu_count(), MAX_THREADS)
+    runner = thread_runner(progress, thread_count)
+    return run_join(plan, lake, spine, Path(out), runner, thread_count, **options)
 
 
 def run_join(
@@ -120,26 +120,28 @@ def run_join(
     Tasks exchange files next to the output. If they do not share that disk, pass an object storage
     URL as ``exchange``.
     """
-    started = time.monotonic()
+    start_time = time.monotonic()
     check_output(out)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
     bad_values = BadValues()
     with pin_snapshots(lake, snapshot_ids), ExitStack() as stack:
 
-        def scratch() -> ExchangePath:
+        def scratch_folder() -> ExchangePath:
             if exchange:
                 return stack.enter_context(scratch_at(exchange))
             return stack.enter_context(scratch_beside(out))
 
         external_files = copy_external_events(
-            plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch
+            plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch_folder
         )
-        sources = files_of(plan, lake, snapshot_ids, external_files)
-        events = sum(files.rows for files in sources.values()) if sources else 0
-        is_small = events <= IN_MEMORY_ROWS and _spine_rows(spine) <= MOST_SPINE
-        if sources is None or (is_small and not always_staged):
+        files_by_source = files_of(plan, lake, snapshot_ids, external_files)
+        event_count = (
+            sum(files.rows for files in files_by_source.values()) if files_by_source else 0
+        )
+        is_small = event_count <= IN_MEMORY_ROWS and _spine_rows(spine) <= MOST_SPINE
+        if files_by_source is None or (is_small and not always_staged):
             rows = pa.concat_tables(spine_parts(spine, plan, time_column))
-            joined = join_table(
+            joined_table = join_table(
                 plan,
                 lake,
                 rows,
@@ -149,13 +151,13 @@ def run_join(
                 outside=external_files,
                 bad=bad_values,
             )
-            starts = range(0, joined.num_rows or 1, PART_ROWS)
-            count = write_tables(out, (joined.slice(start, PART_ROWS) for start in starts))
+            starts = range(0, joined_table.num_rows or 1, PART_ROWS)
+            count = write_tables(out, (joined_table.slice(start, PART_ROWS) for start in starts))
         else:
-            buckets = bucket_count(max(events, _spine_rows(spine)), workers)
-            job = JoinJob(plan, time_column, inclusive, scratch(), buckets)
-            count = staged_join(job, spine, sources, out, run, bad_values)
-    return JoinReport(str(out), count, time.monotonic() - started, snapshot_ids, bad_values)
+            buckets = bucket_count(max(event_count, _spine_rows(spine)), workers)
+            job = JoinJob(plan, time_column, inclusive, scratch_folder(), buckets)
+            count = staged_join(job, spine, files_by_source, out, run, bad_values)
+    return JoinReport(str(out), count, time.monotonic() - start_time, snapshot_ids, bad_values)
 
 
 def join_table(
@@ -174,28 +176,28 @@ def join_table(
     ``outside`` maps external sources to their already copied events. Errors and NaNs are counted in
     ``bad``.
     """
-    snapshot_ids, copies = read_snapshots(plan, lake, snapshots), outside or {}
+    snapshot_ids, external_files = read_snapshots(plan, lake, snapshots), outside or {}
     span = span_of(spine, plan, time_column, plan.lag)
     events = {}
     for name, (source, columns) in columns_read(plan).items():
-        if name in copies:
-            events[name] = read_files(copies[name].files, source, columns)
+        if name in external_files:
+            events[name] = read_files(external_files[name].files, source, columns)
         else:
-            where = conditions_for(plan.views_of(name), span, inclusive)
+            conditions = conditions_for(plan.views_of(name), span, inclusive)
             events[name] = events_of(source, lake, snapshot_ids).scan(
-                snapshot_ids[source.table], columns, where
+                snapshot_ids[source.table], columns, conditions
             )
     return join_in_memory(plan, events, spine, time_column, inclusive, bad)
 
 
 def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
     """Maps each source name to the source and the columns that the plan's views need."""
-    by_source: dict[str, tuple[Source, list[str]]] = {}
+    source_columns: dict[str, tuple[Source, list[str]]] = {}
     for view in plan.views:
         source = view.view.source
-        _, columns = by_source.setdefault(source.name, (source, []))
+        _, columns = source_columns.setdefault(source.name, (source, []))
         columns += [name for name in view.source_columns if name not in columns]
-    return by_source
+    return source_columns
 
 
 def read_snapshots(
@@ -211,22 +213,22 @@ def read_snapshots(
     return {table: events_of(source, lake).latest() for table, source in sources.items()}
 
 
-def snapshots_as_of(plan: ServicePlan, lake: Lake, moment: int) -> dict[str, int]:
-    """Returns each table's snapshot at ``moment`` (UTC µs), or 0 if it had none yet.
+def snapshots_as_of(plan: ServicePlan, lake: Lake, timestamp: int) -> dict[str, int]:
+    """Returns each table's snapshot at ``timestamp`` (UTC µs), or 0 if it had none yet.
 
     Raises NotFound for a missing table or a snapshot that was removed.
     """
     sources = upstream_sources(columns_read(plan))
-    return {table: events_of(source, lake).as_of(moment) for table, source in sources.items()}
+    return {table: events_of(source, lake).as_of(timestamp) for table, source in sources.items()}
 
 
 @contextmanager
 def pin_snapshots(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
     """Prevents the given snapshots from expiring while the context is open."""
-    with ExitStack() as readers:
+    with ExitStack() as stack:
         for table, snapshot in snapshots.items():
             if is_lake_table(table):
-                readers.enter_context(lake.reading(table, snapshot))
+                stack.enter_context(lake.reading(table, snapshot))
         yield
 
 
@@ -243,15 +245,15 @@ def files_of(
     list_files = getattr(lake, "files", None)
     if list_files is None:
         return None
-    sources = dict(external_files)
+    files_by_source = dict(external_files)
     for name, (source, _) in columns_read(plan).items():
         if name not in external_files:
             snapshot = snapshots[source.table]
             files = list_files(source.table, snapshot=snapshot) if snapshot else []
             spec = lake.describe(source.table).spec
             events = tuple(EventFile(file.path, file.rows, file.bucket) for file in files)
-            sources[name] = EventFiles(events, spec.bucket_by, spec.buckets)
-    return sources
+            files_by_source[name] = EventFiles(events, spec.bucket_by, spec.buckets)
+    return files_by_source
 
 
 def rows_to_join(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
@@ -275,10 +277,10 @@ def thread_runner(
     def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
         results = []
         with ThreadPoolExecutor(threads) as pool:
-            for completed, result in enumerate(pool.map(task, work), 1):
+            for completed_count, result in enumerate(pool.map(task, work), 1):
                 results.append(result)
                 if progress is not None:
-                    progress(f"{job} {stage}", completed, len(work))
+                    progress(f"{job} {stage}", completed_count, len(work))
         return results
 
     return run

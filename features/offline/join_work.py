@@ -54,13 +54,15 @@ class JoinJob:
 
     def keys_of_part(self, view: ViewPlan, part: int) -> str:
         """Returns the path of a spine part's bucketed keys, shared by views with that key."""
-        keys = [other.key_columns for other in self.plan.views]
+        keys = [view_plan.key_columns for view_plan in self.plan.views]
         return f"{self.folder}/keys-{keys.index(view.key_columns)}-{part}.arrow"
 
     def events_of_chunk(self, view: ViewPlan, chunk: int) -> str:
         """Returns the path of a chunk's bucketed events for a view's source and entity."""
-        sides = [event_partition_key(other) for other in self.plan.views]
-        return f"{self.folder}/events-{sides.index(event_partition_key(view))}-{chunk}.arrow"
+        partition_keys = [event_partition_key(view_plan) for view_plan in self.plan.views]
+        return (
+            f"{self.folder}/events-{partition_keys.index(event_partition_key(view))}-{chunk}.arrow"
+        )
 
     def finished_part(self, part: int) -> str:
         """Returns the path of a spine part with all features joined."""
@@ -125,8 +127,8 @@ class BucketRange:
     @property
     def result(self) -> str:
         """The path of this task's result file, which has one batch per spine part."""
-        share = 0 if self.share is None else self.share.number
-        name = f"view-{self.index}-{self.bucket}-{self.parts.start}-{share}.arrow"
+        slice_index = 0 if self.share is None else self.share.number
+        name = f"view-{self.index}-{self.bucket}-{self.parts.start}-{slice_index}.arrow"
         return f"{self.job.folder}/{name}"
 
 
@@ -135,16 +137,16 @@ def event_partition_key(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
     return view.view.source.name, view.view.entity.keys
 
 
-def find_split_times(work: BucketRange, max_rows: int) -> list[int]:
+def find_split_times(task: BucketRange, max_rows: int) -> list[int]:
     """Returns sorted, distinct times (UTC µs) that split a bucket every ``max_rows`` events."""
-    column = work.view.view.source.event_time
-    pieces = _read_batches(work, [column])
-    times = np.concatenate([micros(piece.column(column).drop_null()) for piece in pieces])
+    column = task.view.view.source.event_time
+    batches = _read_batches(task, [column])
+    times = np.concatenate([micros(batch.column(column).drop_null()) for batch in batches])
     indices = np.arange(max_rows, len(times), max_rows)
     return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
 
 
-def split_task(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
+def split_task(task: BucketRange, split_times: Sequence[int]) -> list[BucketRange]:
     """Splits an oversized task into smaller tasks.
 
     The rows of one key cannot be split by hash. Windowed features are therefore divided by query
@@ -152,40 +154,44 @@ def split_task(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
     over all history need every event and are divided by feature. Each value is still computed in
     one piece and by the same kernel, so splitting does not change results.
     """
-    view = work.view
-    windowed = tuple(name for name in view.features if _is_windowed(view, name))
-    unwindowed = [name for name in view.features if name not in windowed]
-    size = max(1, -(-len(unwindowed) // _MAX_GROUPS))
-    groups = [tuple(unwindowed[i : i + size]) for i in range(0, len(unwindowed), size)]
-    spans = list(itertools.pairwise([None, *cuts, None])) if windowed else []
-    slices = [(windowed, *span) for span in spans] + [(group, None, None) for group in groups]
-    return [replace(work, share=BucketSlice(i, *bounds)) for i, bounds in enumerate(slices)]
+    view = task.view
+    windowed_names = tuple(name for name in view.features if _is_windowed(view, name))
+    unwindowed_names = [name for name in view.features if name not in windowed_names]
+    size = max(1, -(-len(unwindowed_names) // _MAX_GROUPS))
+    groups = [tuple(unwindowed_names[i : i + size]) for i in range(0, len(unwindowed_names), size)]
+    spans = list(itertools.pairwise([None, *split_times, None])) if windowed_names else []
+    slices = [(windowed_names, *span) for span in spans] + [(group, None, None) for group in groups]
+    return [replace(task, share=BucketSlice(i, *bounds)) for i, bounds in enumerate(slices)]
 
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
     feature_plan = ViewPlan.of(view.role, view.view, view.key_columns, (feature,))
-    return all(part.window is not None for part in feature_plan.aggregations.values())
+    return all(aggregation.window is not None for aggregation in feature_plan.aggregations.values())
 
 
-def read_task_events(work: BucketRange) -> pa.Table:
+def read_task_events(task: BucketRange) -> pa.Table:
     """Reads the events needed to compute a task's features."""
-    view, source, bucket_slice = work.view, work.view.view.source, work.share
-    if not (work.files or work.exchanged):
+    view, source, bucket_slice = task.view, task.view.view.source, task.share
+    if not (task.files or task.exchanged):
         types = source.columns
         return pa.schema([(n, to_arrow(types[n])) for n in view.source_columns]).empty_table()
-    pieces = _read_batches(work, view.source_columns)
+    batches = _read_batches(task, view.source_columns)
     if bucket_slice is None:
-        return pa.concat_tables(pieces)
+        return pa.concat_tables(batches)
     start = None if bucket_slice.start is None else _window_start(view, bucket_slice.start)
     return pa.concat_tables(
-        filter_time_range(piece, source.event_time, start, bucket_slice.end) for piece in pieces
+        filter_time_range(batch, source.event_time, start, bucket_slice.end) for batch in batches
     )
 
 
 def _window_start(view: ViewPlan, time: int) -> int:
     """The start of the longest window that ends at ``time``."""
-    lengths = [part.window for part in view.aggregations.values() if part.window is not None]
-    starts = [window_start(time, length, hop_of(length, view.view.hop)) for length in lengths]
+    windows = [
+        aggregation.window
+        for aggregation in view.aggregations.values()
+        if aggregation.window is not None
+    ]
+    starts = [window_start(time, window, hop_of(window, view.view.hop)) for window in windows]
     return min(starts, default=time)
 
 
@@ -202,11 +208,11 @@ def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int |
     return rows.filter(pa.array(mask))
 
 
-def _read_batches(work: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
+def _read_batches(task: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
     """Reads the given columns of a bucket's events, one file at a time."""
-    yield from iter_file_tables(work.files, work.view.view.source, columns, work.repeated)
-    for path in work.exchanged:
-        yield open_partition(path, work.bucket).select(columns)
+    yield from iter_file_tables(task.files, task.view.view.source, columns, task.repeated)
+    for path in task.exchanged:
+        yield open_partition(path, task.bucket).select(columns)
 
 
 _ROW, _ID = "__row", "__id"
@@ -237,36 +243,36 @@ class IdBucket:
     result: str
 
 
-def split_ids(work: IdChunk) -> None:
+def split_ids(task: IdChunk) -> None:
     """Partitions valid, on-time events by id, retaining their row numbers."""
-    source = work.source
-    events = read_files(work.files, source, work.columns)
-    numbers = [np.arange(file.first, file.first + file.rows) for file in work.files]
-    events = events.append_column(_ROW, pa.array(np.concatenate(numbers)))
+    source = task.source
+    events = read_files(task.files, source, task.columns)
+    row_numbers = [np.arange(file.first, file.first + file.rows) for file in task.files]
+    events = events.append_column(_ROW, pa.array(np.concatenate(row_numbers)))
     events = events.append_column(_ID, event_ids(events, source))
     events = events.filter(pc.and_(well_formed_mask(events, source), events.column(_ID).is_valid()))
     events = events.filter(pa.array(~late_event_mask(events, source)))
     events = events.drop_columns([_ID])
-    write_split(work.result, events, buckets_of_ids(events, source, work.buckets), work.buckets)
+    write_split(task.result, events, buckets_of_ids(events, source, task.buckets), task.buckets)
 
 
-def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArray[np.int64]:
+def buckets_of_ids(events: pa.Table, source: Source, bucket_count: int) -> npt.NDArray[np.int64]:
     """Assigns events to buckets by id. Events without an id are assigned round-robin."""
     ids = event_ids(events, source)
     if pa.types.is_floating(ids.type):
         ids = pc.add(ids, 0.0).cast(pa.string())
-    bucket_ids = bucket_of(pa.table({_ID: ids}), buckets)
-    nulls = np.flatnonzero(ids.is_null())
-    bucket_ids[nulls] = np.arange(len(nulls)) % buckets
+    bucket_ids = bucket_of(pa.table({_ID: ids}), bucket_count)
+    null_indices = np.flatnonzero(ids.is_null())
+    bucket_ids[null_indices] = np.arange(len(null_indices)) % bucket_count
     return bucket_ids
 
 
-def find_duplicate_events(work: IdBucket) -> int:
+def find_duplicate_events(task: IdBucket) -> int:
     """Writes the row numbers of a bucket's duplicate events and returns their count."""
-    events = read_partition(work.chunks, work.bucket)
-    repeated = duplicate_mask(events, work.source)
-    if repeated is None:
+    events = read_partition(task.chunks, task.bucket)
+    is_duplicate = duplicate_mask(events, task.source)
+    if is_duplicate is None:
         return 0
-    numbers = np.sort(events.column(_ROW).to_numpy()[repeated])
-    write_parts(work.result, [pa.table({_ROW: numbers})])
-    return len(numbers)
+    row_numbers = np.sort(events.column(_ROW).to_numpy()[is_duplicate])
+    write_parts(task.result, [pa.table({_ROW: row_numbers})])
+    return len(row_numbers)

@@ -66,19 +66,19 @@ class JoinedEvents:
             return
         time_column = self._source.available_at
         base_columns = [name for name in columns if name not in self._source.joined]
-        required = [*dict.fromkeys([*base_columns, *plan.key_columns, time_column])]
+        required_columns = [*dict.fromkeys([*base_columns, *plan.key_columns, time_column])]
         snapshots = read_snapshots(plan, self._lake, self._snapshots)
         join = _join_each_batch if _has_few_events(plan, self._lake) else _join_staged
-        pieces = self._table.pieces(snapshot, required, where)
-        for rows in join(plan, self._lake, snapshots, pieces, time_column):
+        batches = self._table.pieces(snapshot, required_columns, where)
+        for rows in join(plan, self._lake, snapshots, batches, time_column):
             yield rows.select(columns)
 
     def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValues, int]:
         """Returns the error and NaN counts for joined columns, and the total row count."""
         time_column = self._source.available_at
-        pieces = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
+        batches = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
         with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
-            report = _join_all(plan, self._lake, self._snapshots, pieces, time_column, folder)
+            report = _join_all(plan, self._lake, self._snapshots, batches, time_column, folder)
         return report.bad_values, report.rows
 
 
@@ -92,7 +92,7 @@ def _join_each_batch(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
-    pieces: Iterable[pa.Table],
+    batches: Iterable[pa.Table],
     time_column: str,
 ) -> Iterator[pa.Table]:
     """Joins each batch in memory, as of the times in ``time_column``."""
@@ -101,7 +101,7 @@ def _join_each_batch(
         for name, (source, columns) in columns_read(plan).items()
     }
     return prefetch_map(
-        lambda rows: join_in_memory(plan, events, rows, time_column), pieces, _THREADS
+        lambda rows: join_in_memory(plan, events, rows, time_column), batches, _THREADS
     )
 
 
@@ -109,25 +109,27 @@ def _join_staged(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
-    pieces: Iterable[pa.Table],
+    batches: Iterable[pa.Table],
     time_column: str,
 ) -> Iterator[pa.Table]:
     """Joins all batches as a single spine, so that each event is read only once."""
     with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
-        out = Path(_join_all(plan, lake, snapshots, pieces, time_column, folder).out)
-        joined = open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
-    return (joined.slice(start, PART_ROWS) for start in range(0, joined.num_rows or 1, PART_ROWS))
+        output_path = Path(_join_all(plan, lake, snapshots, batches, time_column, folder).out)
+        result = open_exchange(
+            output_path
+        ).read_all()  # mapped into memory, so it outlasts the folder
+    return (result.slice(start, PART_ROWS) for start in range(0, result.num_rows or 1, PART_ROWS))
 
 
 def _join_all(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int] | None,
-    pieces: Iterable[pa.Table],
+    batches: Iterable[pa.Table],
     time_column: str,
     folder: Path,
 ) -> JoinReport:
     """Joins all batches in one pass and writes the result to ``folder``."""
-    write_parts(folder / "rows.arrow", pieces)
-    rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
-    return join_local(plan, lake, rows, out, time_column=time_column, snapshots=snapshots)
+    write_parts(folder / "rows.arrow", batches)
+    rows, output_path = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
+    return join_local(plan, lake, rows, output_path, time_column=time_column, snapshots=snapshots)

@@ -16,17 +16,19 @@ _SUSPICIOUS_FORMATS = {
 _SUSPICIOUS_PATTERN = "|".join(_SUSPICIOUS_FORMATS)
 
 
-def key_spelling_remarks(pieces: Iterable[pa.Table | pa.RecordBatch], where: str) -> Iterator[str]:
-    """Reports suspiciously formatted keys. ``where`` names the data in the message."""
+def key_spelling_remarks(batches: Iterable[pa.Table | pa.RecordBatch], label: str) -> Iterator[str]:
+    """Reports suspiciously formatted keys. ``label`` names the data in the message."""
     counts = Counter[tuple[str, str]]()
-    for piece in pieces:
-        for name, column in zip(piece.schema.names, piece.columns, strict=True):
-            texts = column.cast(pa.string())
-            suspects = texts.filter(pc.match_substring_regex(texts, _SUSPICIOUS_PATTERN))
-            for pattern, problem in _SUSPICIOUS_FORMATS.items() if len(suspects) else ():
-                counts[name, problem] += pc.sum(pc.match_substring_regex(suspects, pattern)).as_py()
+    for batch in batches:
+        for name, column in zip(batch.schema.names, batch.columns, strict=True):
+            keys = column.cast(pa.string())
+            suspicious_keys = keys.filter(pc.match_substring_regex(keys, _SUSPICIOUS_PATTERN))
+            for pattern, problem in _SUSPICIOUS_FORMATS.items() if len(suspicious_keys) else ():
+                counts[name, problem] += pc.sum(
+                    pc.match_substring_regex(suspicious_keys, pattern)
+                ).as_py()
     for (name, problem), count in (+counts).items():
         yield (
-            f"in {count:,} of the rows in {where}, column {name} {problem}. Keys and ids match "
+            f"in {count:,} of the rows in {label}, column {name} {problem}. Keys and ids match "
             "only if the strings are identical"
         )

@@ -39,25 +39,27 @@ class KnownRows:
     """Checks incoming rows against a source's table. Create it with ``known_rows``.
 
     ``count`` is the number of already stored rows seen by ``split``. ``redelivered`` counts those
-    stored with a different ``available_at``. With ``again``, identical rows are added and not
-    counted.
+    stored with a different ``available_at``. With ``allow_reload``, identical rows are added and
+    not counted.
     """
 
-    def __init__(self, table: _TableSnapshot, again: bool = False) -> None:
+    def __init__(self, table: _TableSnapshot, allow_reload: bool = False) -> None:
         source = table.source
         self.count = self.redelivered = 0
-        self._table, self._source, self._again = table, source, again
-        self._times = _SeenRows(table, [source.event_time], halves=1)
+        self._table, self._source, self._again = table, source, allow_reload
+        self._times = _SeenRows(table, [source.event_time], hash_words=1)
         # A row from a file and one from the stream differ in when they became available. Without
         # an id they still count twice.
         self._rows = _SeenRows(
             table, [*(source.columns if source.event_id else source.given_columns)]
         )
-        is_separate = source.available_at != source.event_time
-        content = [
-            name for name in source.columns if not (is_separate and name == source.available_at)
+        has_availability_column = source.available_at != source.event_time
+        content_columns = [
+            name
+            for name in source.columns
+            if not (has_availability_column and name == source.available_at)
         ]
-        self._contents = _SeenRows(table, content)
+        self._contents = _SeenRows(table, content_columns)
         self._loaded_ids = _SeenIds(
             table, lambda rows: rows.filter(rows[OFFSET].is_null()) if table.is_streamed else rows
         )
@@ -81,17 +83,17 @@ class KnownRows:
             is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
         )
         candidates = np.flatnonzero(has_stored_id & ~is_equal)
-        differs = np.zeros(rows.num_rows, dtype=bool)
-        differs[candidates] = ~self._match_rows(self._contents, rows.take(pa.array(candidates)))
+        is_conflict = np.zeros(rows.num_rows, dtype=bool)
+        is_conflict[candidates] = ~self._match_rows(self._contents, rows.take(pa.array(candidates)))
         # A file may show that a streamed event was known earlier, so that copy is added.
-        is_redelivered = is_loaded & ~is_equal & ~differs
-        is_known = is_redelivered | (is_equal & (not self._again))
+        is_redelivered = is_loaded & ~is_equal & ~is_conflict
+        is_duplicate = is_redelivered | (is_equal & (not self._again))
         self.redelivered += int(is_redelivered.sum())
-        self.count += int(is_known.sum())
-        dropped = is_known | differs
-        if not dropped.any():
+        self.count += int(is_duplicate.sum())
+        is_dropped = is_duplicate | is_conflict
+        if not is_dropped.any():
             return rows, rows.slice(0, 0)
-        return rows.filter(pa.array(~dropped)), rows.filter(pa.array(differs))
+        return rows.filter(pa.array(~is_dropped)), rows.filter(pa.array(is_conflict))
 
     def ids_outside(self, start: int, end: int) -> Callable[[pa.Table], Mask]:
         """Returns a predicate that tests whether a row's id is stored outside ``[start, end)``."""
@@ -105,16 +107,16 @@ class KnownRows:
         Rows are compared on ``columns``.
         """
 
-        def outside(rows: pa.Table) -> pa.Table:
+        def filter_outside_range(rows: pa.Table) -> pa.Table:
             times = micros(rows.column(self._source.event_time))
             return rows.filter(pa.array((times < start) | (times >= end)))
 
-        return _SeenIds(replace(self._table, id_columns=columns), outside).has
+        return _SeenIds(replace(self._table, id_columns=columns), filter_outside_range).has
 
-    def _match_rows(self, seen: _SeenRows, rows: pa.Table) -> Mask:
+    def _match_rows(self, seen_rows: _SeenRows, rows: pa.Table) -> Mask:
         positions = self._times.positions(rows)
         is_equal = np.zeros(rows.num_rows, dtype=bool)
-        is_equal[positions[seen.positions(rows.take(pa.array(positions)))]] = True
+        is_equal[positions[seen_rows.positions(rows.take(pa.array(positions)))]] = True
         return is_equal
 
 
@@ -125,11 +127,11 @@ def non_null_mask(rows: pa.Table, columns: Sequence[str]) -> Mask:
 
 
 @contextmanager
-def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[KnownRows]:
+def known_rows(lake: Lake, source: Source, allow_reload: bool = False) -> Iterator[KnownRows]:
     """Creates a duplicate checker against the current snapshot of a source's table."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
-        yield KnownRows(_open_snapshot(lake, source, snapshot), again)
+        yield KnownRows(_open_snapshot(lake, source, snapshot), allow_reload)
 
 
 @dataclass(frozen=True)
@@ -166,11 +168,11 @@ class _TableSnapshot:
         for name, (lower, upper) in self._id_ranges.items():
             values = rows.column(name).drop_null()
             if pa.types.is_string(values.type):
-                ends = pc.min_max(values.cast(pa.binary())).as_py()
-                if ends["min"] is None:
+                bounds = pc.min_max(values.cast(pa.binary())).as_py()
+                if bounds["min"] is None:
                     return files[:0]
                 overlaps = [
-                    low is None or high is None or (low <= ends["max"] and ends["min"] <= high)
+                    low is None or high is None or (low <= bounds["max"] and bounds["min"] <= high)
                     for low, high in zip(lower, upper, strict=True)
                 ]
                 candidates = np.flatnonzero(overlaps)
@@ -187,9 +189,9 @@ class _TableSnapshot:
         for name in self.id_columns if self.files else ():
             dtype = self.source.columns[name]
             if dtype != "bool":
-                read = lake.bounds if dtype == "str" else lake.ranges
+                read_bounds = lake.bounds if dtype == "str" else lake.ranges
                 _, lower, upper = zip(
-                    *read(self.source.table, name, snapshot=self.snapshot), strict=True
+                    *read_bounds(self.source.table, name, snapshot=self.snapshot), strict=True
                 )
                 ranges[name] = (
                     (lower, upper) if dtype == "str" else (np.array(lower), np.array(upper))
@@ -201,7 +203,7 @@ class _TableSnapshot:
         if not self.files:
             yield self.lake.scan(self.source.table, columns=columns, snapshot=self.snapshot)
             return
-        for group in group_files([self.files[number] for number in files], _BATCH_ROWS):
+        for group in group_files([self.files[index] for index in files], _BATCH_ROWS):
             yield read_files(group, self.source, columns)
 
 
@@ -212,9 +214,11 @@ def _ranges_containing(lower: Ints, upper: Ints, values: Ints) -> Ints:
     candidates = np.flatnonzero((lower <= values.max()) & (upper >= values.min()))
     if not len(candidates):
         return candidates
-    ordered = np.sort(values)
-    first = np.searchsorted(ordered, lower[candidates])
-    return candidates[first < np.searchsorted(ordered, upper[candidates], side="right")]
+    sorted_values = np.sort(values)
+    start_indices = np.searchsorted(sorted_values, lower[candidates])
+    return candidates[
+        start_indices < np.searchsorted(sorted_values, upper[candidates], side="right")
+    ]
 
 
 def _open_snapshot(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
@@ -232,16 +236,16 @@ def _open_snapshot(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
 class _SeenRows:
     """A lazily populated set of hashes of stored rows, restricted to ``columns``.
 
-    ``halves`` is how many of the two 64-bit halves of each digest are compared. One is enough where
+    ``hash_words`` is how many of each digest's two 64-bit halves are compared. One is enough where
     a collision only costs time.
     """
 
-    def __init__(self, table: _TableSnapshot, columns: Sequence[str], halves: int = 2) -> None:
+    def __init__(self, table: _TableSnapshot, columns: Sequence[str], hash_words: int = 2) -> None:
         self._table = table
         self._columns = columns
         self._read: set[int] = set()
         folder: Path | None = getattr(table.lake, "root", None)
-        self._halves = [NumberSet(folder) for _ in range(halves)]
+        self._halves = [NumberSet(folder) for _ in range(hash_words)]
 
     def positions(self, rows: pa.Table) -> Ints:
         """Returns the indices of the input rows that match a stored row."""
@@ -250,8 +254,8 @@ class _SeenRows:
             return files
         self._add([file for file in files.tolist() if file not in self._read])
         positions = np.arange(rows.num_rows)
-        for half, numbers in zip(self._halves, self._digests(rows), strict=False):
-            positions = positions[half.has(numbers[positions])]
+        for hash_set, hashes in zip(self._halves, self._digests(rows), strict=False):
+            positions = positions[hash_set.has(hashes[positions])]
         return positions
 
     def _files_for(self, rows: pa.Table) -> Ints:
@@ -262,8 +266,8 @@ class _SeenRows:
 
     def _add(self, files: Sequence[int]) -> None:
         for rows in self._read_stored(files) if files else ():
-            for half, numbers in zip(self._halves, self._digests(rows), strict=False):
-                half.add(numbers)
+            for hash_set, hashes in zip(self._halves, self._digests(rows), strict=False):
+                hash_set.add(hashes)
         self._read.update(files)
 
     def _digests(self, rows: pa.Table) -> Words:
@@ -273,9 +277,9 @@ class _SeenRows:
 class _SeenIds(_SeenRows):
     """The event ids of stored, on-time rows that pass a filter."""
 
-    def __init__(self, table: _TableSnapshot, keep: Filter) -> None:
+    def __init__(self, table: _TableSnapshot, row_filter: Filter) -> None:
         super().__init__(table, table.id_columns)
-        self._keep = keep
+        self._keep = row_filter
         self._is_first_call = True
 
     def has(self, rows: pa.Table) -> Mask:
@@ -283,27 +287,27 @@ class _SeenIds(_SeenRows):
         # Most loads are one small piece. For more pieces, it is faster to hash stored ids once.
         is_small = self._is_first_call and rows.num_rows <= _MAX_SEARCH_ROWS
         self._is_first_call = False
-        is_known = np.zeros(rows.num_rows, dtype=bool)
-        is_known[self._search(rows) if is_small else self.positions(rows)] = True
-        return is_known & non_null_mask(rows, self._columns)
+        is_stored = np.zeros(rows.num_rows, dtype=bool)
+        is_stored[self._search(rows) if is_small else self.positions(rows)] = True
+        return is_stored & non_null_mask(rows, self._columns)
 
     def _search(self, rows: pa.Table) -> Ints:
         """Returns the positions of rows with a stored id, hashing only candidate matches."""
         source = self._table.source
         ids = typed_columns(rows, source, self._columns)
         # Arrow tells 0.0 from −0.0, so floats are left to the digests.
-        searched = [name for name in ids if source.columns[name] != "float"]
+        search_columns = [name for name in ids if source.columns[name] != "float"]
         matches = set[tuple[int, int]]()
         files = self._files_for(rows).tolist()
-        for stored in self._read_stored(files) if files else ():
-            is_match = np.ones(stored.num_rows, dtype=bool)
-            for name, values in typed_columns(stored, source, searched).items():
+        for stored_rows in self._read_stored(files) if files else ():
+            is_match = np.ones(stored_rows.num_rows, dtype=bool)
+            for name, values in typed_columns(stored_rows, source, search_columns).items():
                 is_match &= pc.is_in(values, ids[name]).to_numpy(zero_copy_only=False)
             if is_match.any():
-                digests = self._digests(stored.filter(pa.array(is_match)))
+                digests = self._digests(stored_rows.filter(pa.array(is_match)))
                 matches.update(zip(*digests.tolist(), strict=True))
-        new = zip(*self._digests(rows).tolist(), strict=True) if matches else ()
-        return np.flatnonzero([digest in matches for digest in new])
+        new_digests = zip(*self._digests(rows).tolist(), strict=True) if matches else ()
+        return np.flatnonzero([digest in matches for digest in new_digests])
 
     def _files_for(self, rows: pa.Table) -> Ints:
         return self._table.files_for_ids(rows)
@@ -345,21 +349,23 @@ class NumberSet:
     def has(self, numbers: Numbers) -> npt.NDArray[np.bool_]:
         """Returns a boolean membership mask for ``numbers``."""
         order = np.argsort(numbers)
-        ordered = numbers[order]  # neighbors are then looked up in the same part of a file
-        are_known = np.zeros(len(numbers), dtype=bool)
+        queries = numbers[order]  # neighbors are then looked up in the same part of a file
+        is_member = np.zeros(len(numbers), dtype=bool)
         for run in self._runs:
-            positions = np.searchsorted(run, ordered)
-            are_known[order] |= run[np.minimum(positions, len(run) - 1)] == ordered
-        return are_known
+            positions = np.searchsorted(run, queries)
+            is_member[order] |= run[np.minimum(positions, len(run) - 1)] == queries
+        return is_member
 
-    def _merge(self, a: Numbers, b: Numbers) -> Numbers:
+    def _merge(self, left_run: Numbers, right_run: Numbers) -> Numbers:
         """Merges two sorted runs, in chunks if they are large."""
-        parts = 1 + (len(a) + len(b)) // IN_MEMORY
-        if parts == 1:
-            return np.sort(np.concatenate([a, b]))
-        edges = np.array([(part << 64) // parts for part in range(1, parts)], dtype=np.uint64)
+        part_count = 1 + (len(left_run) + len(right_run)) // IN_MEMORY
+        if part_count == 1:
+            return np.sort(np.concatenate([left_run, right_run]))
+        edges = np.array(
+            [(part << 64) // part_count for part in range(1, part_count)], dtype=np.uint64
+        )
         with tempfile.TemporaryFile(dir=self._folder) as file:
-            for left, right in zip(_split(a, edges), _split(b, edges), strict=True):
+            for left, right in zip(_split(left_run, edges), _split(right_run, edges), strict=True):
                 file.write(np.sort(np.concatenate([left, right])).data)
             file.flush()
             return np.memmap(file, dtype=np.uint64, mode="r")
@@ -415,34 +421,41 @@ def _words(values: pa.Array) -> Words:
 
 def _hash_strings(strings: pa.Array) -> Words:
     _, offsets, content = strings.buffers()
-    ends = np.frombuffer(offsets, dtype=np.int32)[strings.offset :][: len(strings) + 1]
-    starts, lengths = ends[:-1].astype(np.int64) - ends[0], np.diff(ends).astype(np.int64)
-    data = content[ends[0] : ends[-1]].to_pybytes() if content else b""
+    boundaries = np.frombuffer(offsets, dtype=np.int32)[strings.offset :][: len(strings) + 1]
+    starts, lengths = (
+        boundaries[:-1].astype(np.int64) - boundaries[0],
+        np.diff(boundaries).astype(np.int64),
+    )
+    data = content[boundaries[0] : boundaries[-1]].to_pybytes() if content else b""
     # View a word at every byte offset, because strings are not aligned.
     words = np.ndarray(len(data) + 1, "<u8", data + bytes(_WORD), strides=(1,))
 
-    def word(rows: Ints, index: int) -> Words:
-        left = np.minimum(lengths[rows] - _WORD * index, _WORD)
-        return np.asarray(words[starts[rows] + _WORD * index] & _PREFIX_MASKS[left])
+    def read_word(rows: Ints, index: int) -> Words:
+        remaining_bytes = np.minimum(lengths[rows] - _WORD * index, _WORD)
+        return np.asarray(words[starts[rows] + _WORD * index] & _PREFIX_MASKS[remaining_bytes])
 
-    return _hash_sequences(lengths, -(-lengths // _WORD), word)
+    return _hash_sequences(lengths, -(-lengths // _WORD), read_word)
 
 
 def _hash_lists(lists: pa.Array) -> Words:
     starts = lists.offsets.to_numpy().astype(np.int64)
-    elements, lengths = _hashes(lists.values), np.diff(starts)
-    return _hash_sequences(lengths, lengths, lambda rows, index: elements[:, starts[rows] + index])
+    element_hashes, lengths = _hashes(lists.values), np.diff(starts)
+    return _hash_sequences(
+        lengths, lengths, lambda rows, index: element_hashes[:, starts[rows] + index]
+    )
 
 
-def _hash_sequences(lengths: Ints, words: Ints, word: Callable[[Ints, int], Words]) -> Words:
+def _hash_sequences(
+    lengths: Ints, word_counts: Ints, read_word: Callable[[Ints, int], Words]
+) -> Words:
     """Hashes variable-length sequences of 64-bit words.
 
-    ``word(rows, index)`` returns the word at ``index`` for each of the given rows.
+    ``read_word(rows, index)`` returns the word at ``index`` for each of the given rows.
     """
     hashes = _mix(_SEEDS ^ lengths.astype(np.uint64))
-    for index in range(int(words.max(initial=0))):
-        rows = np.flatnonzero(words > index)
-        hashes[:, rows] = _mix(hashes[:, rows] ^ word(rows, index))
+    for index in range(int(word_counts.max(initial=0))):
+        rows = np.flatnonzero(word_counts > index)
+        hashes[:, rows] = _mix(hashes[:, rows] ^ read_word(rows, index))
     return hashes
 
 

@@ -23,10 +23,10 @@ _SAMPLE_TIMES = 30
 
 
 def label_remarks(
-    label: Label, joined: Path, lake: Lake, snapshots: Mapping[str, int]
+    label: Label, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
 ) -> Iterator[str]:
     """Warns if the label in a join result is always null or has conflicting values."""
-    if is_always_null(joined, label.name):
+    if is_always_null(result_path, label.name):
         timing_clause = "" if label.is_id else "occur at or after the row's timestamp and "
         yield (
             f"The label is empty in every row. A label event must match the row's "
@@ -40,21 +40,21 @@ def label_remarks(
 
 def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     """Warns if date-only label timestamps cause the horizon's last day to be excluded."""
-    time = label.source.available_at
+    time_column = label.source.available_at
     if label.horizon % DAY or label.source.has_facts:
         return
     times = np.empty(0, np.int64)
     with suppress(NotFound, Unavailable):  # an external table may have changed since
-        for rows in events_of(label.source, lake).pieces(snapshot, [time]):
-            times = np.union1d(times, micros(rows[time].drop_null()))
+        for rows in events_of(label.source, lake).pieces(snapshot, [time_column]):
+            times = np.union1d(times, micros(rows[time_column].drop_null()))
             if len(times) >= _SAMPLE_TIMES:
                 break
     # Local midnight is two different times of day in UTC.
     if len(np.unique(times % DAY)) <= 2 < len(times):
         days = label.horizon // DAY  # two more hours also cover a clock change
         yield (
-            f"{time} always has the same time of day. If the spine uses that time of day too, "
-            f"labels that arrive exactly {days}d later are excluded. To include them, "
+            f"{time_column} always has the same time of day. If the spine uses that time of day "
+            f"too, labels that arrive exactly {days}d later are excluded. To include them, "
             f"use --within {days * 24 + 2}h."
         )
 
@@ -62,16 +62,16 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
 def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     """Warns if label events have the same key and timestamp but different values."""
     source = replace(label.source, lateness=None)  # late events are labels too
-    order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
-    names = list(dict.fromkeys((*label.on, *order)))
-    compared = [name for name in label.value.names() if name not in names]
-    if not compared:
+    order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+    names = list(dict.fromkeys((*label.on, *order_columns)))
+    value_columns = [name for name in label.value.names() if name not in names]
+    if not value_columns:
         return
     read = partial(read_on_time_rows, partial(events_of(source, lake).pieces, snapshot), source)
-    if count := find_conflicts(read, source, names, compared).ids:
+    if count := find_conflicts(read, source, names, value_columns).ids:
         yield (
             f"{source.table} has labels with the same {', '.join(names)} that differ in "
-            f"{', '.join(compared)} ({count:,} case{'s' * (count > 1)}). The "
+            f"{', '.join(value_columns)} ({count:,} case{'s' * (count > 1)}). The "
             f"{'largest' if label.is_id else 'smallest'} value is used. Correct the rows, or set "
             "sequence= in the source to break ties."
         )

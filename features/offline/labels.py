@@ -75,14 +75,14 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
         )
     # An event that is too late for features may still be a label: only the horizon decides. By id,
     # the newest event in the table counts, however long the source keeps its rows.
-    keep = None if label.is_id else label.source.keep
-    source = replace(label.source, lateness=None, keep=keep)
+    retention = None if label.is_id else label.source.keep
+    source = replace(label.source, lateness=None, keep=retention)
     for name in (*label.value.names(), *label.on):
         if name not in source.columns:
             hint = did_you_mean(name, source.columns, "columns")
             raise BadInput(f"source {source.name!r} has no column {name!r}", hint)
-    types = tuple(source.columns[name] for name in label.on)
-    entity = Entity("labelled", key=label.on, type=types)
+    key_types = tuple(source.columns[name] for name in label.on)
+    entity = Entity("labelled", key=label.on, type=key_types)
     view = FeatureView(
         "labels",
         entity=entity,
@@ -133,15 +133,17 @@ def write_labeled_spine(
             f"the label would leak into {plan.name}, which reads spine column {label.name!r}",
             "Rename the label.",
         )
-    labels = label_plan(label, inclusive=inclusive)
+    labeling_plan = label_plan(label, inclusive=inclusive)
     with scratch_beside(out) as folder:
-        rows, labeled = folder / "rows.parquet", folder / "labelled.parquet"
-        write_tables(rows, spine_parts(spine, with_label(plan, label), time_column))
-        report = join(labels, rows, labeled, time_column=time_column, inclusive=inclusive)
+        spine_path, labeled_path = folder / "rows.parquet", folder / "labelled.parquet"
+        write_tables(spine_path, spine_parts(spine, with_label(plan, label), time_column))
+        report = join(
+            labeling_plan, spine_path, labeled_path, time_column=time_column, inclusive=inclusive
+        )
         if drop:
-            with pq.ParquetFile(labeled, pre_buffer=False) as file:
-                parts = map(file.read_row_group, range(file.num_row_groups))
-                write_tables(out, (p.filter(pc.is_valid(p.column(label.name))) for p in parts))
+            with pq.ParquetFile(labeled_path, pre_buffer=False) as file:
+                row_groups = map(file.read_row_group, range(file.num_row_groups))
+                write_tables(out, (p.filter(pc.is_valid(p.column(label.name))) for p in row_groups))
         else:
-            labeled.replace(out)
+            labeled_path.replace(out)
     return report

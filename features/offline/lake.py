@@ -67,13 +67,13 @@ class ExpiredSnapshots:
         self, snapshots: Sequence[Snapshot], expired_ids: Collection[int], digests: Iterable[str]
     ) -> ExpiredSnapshots:
         """Returns a copy that also records the snapshots in ``expired_ids`` and their digests."""
-        retained = [snapshot for snapshot in snapshots if snapshot.id not in expired_ids]
-        ends = (*(snapshot.at for snapshot in retained[1:]), None)
+        live_snapshots = [snapshot for snapshot in snapshots if snapshot.id not in expired_ids]
+        end_times = (*(snapshot.at for snapshot in live_snapshots[1:]), None)
         return ExpiredSnapshots(
             begun=snapshots[0].at if self.begun is None else self.begun,
             until={
                 snapshot.id: snapshot.until
-                for snapshot, end in zip(retained, ends, strict=False)
+                for snapshot, end in zip(live_snapshots, end_times, strict=False)
                 if snapshot.until not in (None, end)
             },
             digests=self.digests | {d for d in digests if d.startswith(FILE_DIGEST_PREFIX)},
@@ -94,23 +94,23 @@ class History:
     @classmethod
     def of(cls, table: str, snapshots: Sequence[Snapshot], past: ExpiredSnapshots) -> History:
         """Builds the history, filling in each snapshot's ``until`` time."""
-        ends = (*(snapshot.at for snapshot in snapshots[1:]), None)
+        end_times = (*(snapshot.at for snapshot in snapshots[1:]), None)
         entries = tuple(
             replace(snapshot, until=past.until.get(snapshot.id, end))
-            for snapshot, end in zip(snapshots, ends, strict=False)
+            for snapshot, end in zip(snapshots, end_times, strict=False)
         )
-        first = entries[0].at if entries else None
-        return cls(table, entries, first if past.begun is None else past.begun)
+        first_commit_time = entries[0].at if entries else None
+        return cls(table, entries, first_commit_time if past.begun is None else past.begun)
 
-    def as_of(self, moment: int) -> int:
-        """Returns the id of the snapshot that was current at ``moment`` (UTC µs).
+    def as_of(self, timestamp: int) -> int:
+        """Returns the id of the snapshot that was current at ``timestamp`` (UTC µs).
 
         Returns 0 if the table had no snapshot yet. Raises NotFound if the snapshot has expired.
         """
-        if self.begun is None or moment < self.begun:
+        if self.begun is None or timestamp < self.begun:
             return 0
         for snapshot in reversed(self.snapshots):
-            if snapshot.at <= moment and (snapshot.until is None or moment < snapshot.until):
+            if snapshot.at <= timestamp and (snapshot.until is None or timestamp < snapshot.until):
                 return snapshot.id
         days = sorted(tag for snapshot in self.snapshots for tag in snapshot.tags)
         day_hint = f"End-of-day snapshots exist from {days[0]} to {days[-1]}. " if days else ""
@@ -168,32 +168,32 @@ class TableSpec:
                 )
         return names if columns is None else list(columns)
 
-    def lacking(self, new: TableSpec) -> pa.Schema:
-        """Returns the columns in ``new`` that this table is missing.
+    def lacking(self, new_spec: TableSpec) -> pa.Schema:
+        """Returns the columns in ``new_spec`` that this table is missing.
 
         Raises Conflict if an existing column has a different type.
         """
-        if APPENDED in new.schema.names and APPENDED not in self.schema.names:
+        if APPENDED in new_spec.schema.names and APPENDED not in self.schema.names:
             raise Conflict(
                 f"{self.name} has no built-in availability time column",
                 "Set available_at='…' to an existing timestamp column, or use a new table for the "
                 "streamed source.",
             )
         has_facts = VALID_FROM_COLUMN in self.schema.names
-        if (VALID_FROM_COLUMN in new.schema.names) != has_facts:
+        if (VALID_FROM_COLUMN in new_spec.schema.names) != has_facts:
             raise Conflict(
                 f"{self.name} was created for a source with{'out' * has_facts} event_time=",
                 "Restore the source's previous definition, or give it a new table.",
             )
         types = {column.name: column.type for column in self.schema}
-        for column in new.schema:
+        for column in new_spec.schema:
             if types.get(column.name, column.type) != column.type:
                 raise Conflict(
                     f"column {column.name!r} in {self.name} has type {types[column.name]}, "
                     f"not {column.type}",
                     "Use a new column name for the new type, or use another table.",
                 )
-        return pa.schema([column for column in new.schema if column.name not in types])
+        return pa.schema([column for column in new_spec.schema if column.name not in types])
 
     def conform(self, rows: pa.Table) -> pa.Table:
         """Casts rows to the table's schema, filling missing columns with nulls.
@@ -352,8 +352,8 @@ def source_table(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
     fields = [pa.field(name, to_arrow(dtype)) for name, dtype in source.columns.items()]
     fields += [pa.field(PARTITION, pa.int32()), pa.field(OFFSET, pa.int64())]
     key = source.bucket_by
-    order = (*([key] if key else []), source.event_time)
-    return TableSpec(source.table, pa.schema(fields), key, buckets if key else 0, order)
+    sort_columns = (*([key] if key else []), source.event_time)
+    return TableSpec(source.table, pa.schema(fields), key, buckets if key else 0, sort_columns)
 
 
 def with_table_schema(source: Source, lake: Lake) -> Source:
@@ -362,9 +362,9 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
         return source
     from tondo.features.values.dtypes import from_arrow
 
-    stored = lake.describe(source.table).schema
-    visible = [f for f in stored if f.name not in (PARTITION, OFFSET)]
-    return source.with_schema({f.name: from_arrow(f.type) for f in visible})
+    stored_schema = lake.describe(source.table).schema
+    visible_fields = [f for f in stored_schema if f.name not in (PARTITION, OFFSET)]
+    return source.with_schema({f.name: from_arrow(f.type) for f in visible_fields})
 
 
 def unknown_table(name: str, tables: Iterable[str]) -> NotFound:
@@ -419,23 +419,23 @@ _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
 }
 
 
-def filter_rows(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
+def filter_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
     """Returns the rows that match all conditions. Nulls never match."""
-    for condition in where:
+    for condition in conditions:
         table = table.filter(expression(condition, table.schema.field(condition.column).type))
     return table
 
 
-def exclude_rows(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
+def exclude_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
     """Returns the rows that do not match all conditions, preserving their order."""
     rows = pa.array(np.arange(table.num_rows))
-    matches = filter_rows(table.append_column("__row", rows), where).column("__row")
+    matches = filter_rows(table.append_column("__row", rows), conditions).column("__row")
     return table.filter(pc.invert(pc.is_in(rows, matches)))
 
 
-def check_operators(where: Sequence[Condition]) -> None:
+def check_operators(conditions: Sequence[Condition]) -> None:
     """Raises BadInput for an unknown operator."""
-    for condition in where:
+    for condition in conditions:
         if condition.operator not in _OPERATORS:
             raise BadInput(
                 f"unknown operator {condition.operator!r} in a scan condition",
@@ -443,9 +443,9 @@ def check_operators(where: Sequence[Condition]) -> None:
             )
 
 
-def expression(condition: Condition, kind: pa.DataType) -> pc.Expression:
-    """Converts a condition on a column of type ``kind`` to an Arrow expression."""
+def expression(condition: Condition, arrow_type: pa.DataType) -> pc.Expression:
+    """Converts a condition on a column of type ``arrow_type`` to an Arrow expression."""
     value = condition.value
     is_list = condition.operator == "in"
-    typed = pa.array(list(value), kind) if is_list else pa.scalar(value, kind)
-    return _OPERATORS[condition.operator](pc.field(condition.column), typed)
+    operand = pa.array(list(value), arrow_type) if is_list else pa.scalar(value, arrow_type)
+    return _OPERATORS[condition.operator](pc.field(condition.column), operand)

@@ -36,19 +36,23 @@ class Conflicts:
 
 
 def added_rows(
-    lake: Lake, table: str, before: int | None, after: int, where: Sequence[Condition] = ()
+    lake: Lake, table: str, start_id: int | None, end_id: int, where: Sequence[Condition] = ()
 ) -> LoadReader:
-    """Returns a reader for the files added between snapshots ``before`` and ``after``."""
+    """Returns a reader for the files added between snapshots ``start_id`` and ``end_id``."""
     iceberg: Any = lake
-    old = (
-        {file.path for file in iceberg.files(table, snapshot=before, where=where)} if before else ()
+    old_paths = (
+        {file.path for file in iceberg.files(table, snapshot=start_id, where=where)}
+        if start_id
+        else ()
     )
-    new = [
-        file for file in iceberg.files(table, snapshot=after, where=where) if file.path not in old
+    new_files = [
+        file
+        for file in iceberg.files(table, snapshot=end_id, where=where)
+        if file.path not in old_paths
     ]
 
     def read(columns: Sequence[str]) -> Iterator[pa.Table]:
-        for files in group_files(new, _READ_ROWS) if new else ():
+        for files in group_files(new_files, _READ_ROWS) if new_files else ():
             yield iceberg.read(table, files, columns=columns, where=where)
 
     return read
@@ -76,13 +80,13 @@ def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> It
 
 
 def key_remarks(
-    read: LoadReader, source: Source, views: Sequence[FeatureView], where: str
+    read: LoadReader, source: Source, views: Sequence[FeatureView], label: str
 ) -> Iterator[str]:
     """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
     if string_columns := [name for name in keys if source.columns.get(name) == "str"]:
         yield from key_spelling_remarks(
-            (rows.select(string_columns) for rows in read(string_columns)), where
+            (rows.select(string_columns) for rows in read(string_columns)), label
         )
 
 
@@ -90,8 +94,8 @@ def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
     """Warns about rows that exceed the source's ``lateness`` limit."""
     if source.lateness is None or source.event_time == source.available_at:
         return
-    pieces = read([source.event_time, source.available_at])
-    if count := sum(int(late_event_mask(rows, source).sum()) for rows in pieces):
+    batches = read([source.event_time, source.available_at])
+    if count := sum(int(late_event_mask(rows, source).sum()) for rows in batches):
         yield (
             f"{rows_text(count)} arrived more than {duration(source.lateness)} after "
             f"{source.event_time} (lateness=), so features ignore them"
@@ -107,17 +111,20 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
     columns = {
         name for each in aggregations if not each.k and not each.group for name in each.columns()
     }
-    order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
-    names = [*dict.fromkeys((*view.entity.keys, *order))]
-    compared = [name for name in source.given_columns if name in columns and name not in names]
-    if source.has_facts or len(compared) < 2 or not {*names} <= source.columns.keys():
+    order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+    names = [*dict.fromkeys((*view.entity.keys, *order_columns))]
+    value_columns = [name for name in source.given_columns if name in columns and name not in names]
+    if source.has_facts or len(value_columns) < 2 or not {*names} <= source.columns.keys():
         return
-    extra = [*dict.fromkeys([*source.id_columns, *order])]
+    extra_columns = [*dict.fromkeys([*source.id_columns, *order_columns])]
 
     def read_valid(columns: Sequence[str]) -> Iterator[pa.Table]:
-        return (valid_events(rows, source) for rows in read([*dict.fromkeys([*columns, *extra])]))
+        return (
+            valid_events(rows, source)
+            for rows in read([*dict.fromkeys([*columns, *extra_columns])])
+        )
 
-    conflicts = find_conflicts(read_valid, source, names, compared)
+    conflicts = find_conflicts(read_valid, source, names, value_columns)
     if len(conflicts.columns) > 1:
         yield (
             f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
@@ -143,19 +150,21 @@ def read_on_time_rows(
     read: LoadReader, source: Source, columns: Sequence[str]
 ) -> Iterator[pa.Table]:
     """Reads ``columns`` and the time columns, skipping malformed and late rows."""
-    times = (source.event_time, source.available_at)
-    return (on_time_events(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))
+    time_columns = (source.event_time, source.available_at)
+    return (
+        on_time_events(rows, source) for rows in read([*dict.fromkeys([*columns, *time_columns])])
+    )
 
 
-def conflict_remark(result: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
+def conflict_remark(conflicts: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
     """Warns about conflicting rows. Omits row values, since warnings cannot be erased."""
-    if result.ids:
-        more = ", …" if len(result.columns) > _MAX_COLUMNS_SHOWN else ""
-        values = "1 value" if result.ids == 1 else f"{result.ids:,} values"
+    if conflicts.ids:
+        suffix = ", …" if len(conflicts.columns) > _MAX_COLUMNS_SHOWN else ""
+        values = "1 value" if conflicts.ids == 1 else f"{conflicts.ids:,} values"
         yield (
             f"rows with the same {', '.join(names)} differ in "
-            f"{', '.join(result.columns[:_MAX_COLUMNS_SHOWN])}"
-            f"{more} ({values} duplicated in one load). Rows are not merged: {outcome}"
+            f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}"
+            f"{suffix} ({values} duplicated in one load). Rows are not merged: {outcome}"
         )
 
 
@@ -165,34 +174,34 @@ def rows_text(count: int) -> str:
 
 
 def find_conflicts(
-    read: LoadReader, source: Source, names: Sequence[str], compared: Sequence[str] = ()
+    read: LoadReader, source: Source, names: Sequence[str], compare_columns: Sequence[str] = ()
 ) -> Conflicts:
-    """Finds rows that match in ``names`` but differ in ``compared`` (default: all others).
+    """Finds rows that match in ``names`` but differ in ``compare_columns`` (default: all others).
 
     The other columns are only read if ids repeat. Rows with a null in their id are not compared.
     """
-    seen, duplicate_ids, has_repeats = NumberSet(), NumberSet(), False
+    seen_ids, duplicate_ids, has_duplicates = NumberSet(), NumberSet(), False
     for rows in read(names):
         ids = column_digests(rows.filter(pa.array(non_null_mask(rows, names))), source, names)
-        batch_duplicates = ids[~_add_new(seen, ids)]
+        batch_duplicates = ids[~_add_new(seen_ids, ids)]
         duplicate_ids.add(batch_duplicates)
-        has_repeats |= bool(len(batch_duplicates))
-    if not has_repeats:
+        has_duplicates |= bool(len(batch_duplicates))
+    if not has_duplicates:
         return Conflicts()
-    value_columns = compared or [name for name in source.given_columns if name not in names]
-    seen, conflicting_ids, count = NumberSet(), NumberSet(), 0
+    value_columns = compare_columns or [name for name in source.given_columns if name not in names]
+    seen_ids, conflicting_ids, count = NumberSet(), NumberSet(), 0
     values, columns = {name: NumberSet() for name in value_columns}, set[str]()
     for rows in read([*names, *value_columns]):
         duplicates = rows.filter(pa.array(duplicate_ids.has(column_digests(rows, source, names))))
         ids = column_digests(duplicates, source, names)
-        is_repeat = ~_add_new(seen, ids)
+        is_duplicate = ~_add_new(seen_ids, ids)
         for name, digests in values.items():
-            differs = (
-                _add_new(digests, column_digests(duplicates, source, [*names, name])) & is_repeat
+            is_conflict = (
+                _add_new(digests, column_digests(duplicates, source, [*names, name])) & is_duplicate
             )
-            if differs.any():
+            if is_conflict.any():
                 columns.add(name)
-                count += int(_add_new(conflicting_ids, ids[differs]).sum())
+                count += int(_add_new(conflicting_ids, ids[is_conflict]).sum())
     return Conflicts(count, tuple(name for name in value_columns if name in columns))
 
 
@@ -201,10 +210,10 @@ def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numb
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
-def _add_new(seen: NumberSet, numbers: Numbers) -> Mask:
+def _add_new(number_set: NumberSet, numbers: Numbers) -> Mask:
     """Adds numbers to a set, and returns a mask of each new number's first occurrence."""
     is_new = np.zeros(len(numbers), dtype=bool)
     is_new[np.unique(numbers, return_index=True)[1]] = True
-    is_new &= ~seen.has(numbers)
-    seen.add(numbers[is_new])
+    is_new &= ~number_set.has(numbers)
+    number_set.add(numbers[is_new])
     return is_new

@@ -43,7 +43,7 @@ def files_to_skip(
     lake: Lake,
     table: TableInfo,
     source: Source,
-    file_contents: Iterable[str],
+    input_digests: Iterable[str],
     format: Format,
     *,
     has_folder: bool,
@@ -54,28 +54,34 @@ def files_to_skip(
     nothing is skipped. Old files are still skipped if they are in a folder or are passed with a
     newer file, to avoid undoing later changes by accident.
     """
-    copies = Counter(file_contents)
-    digests = set(copies)
-    loaded = file_digests(table.digests) & digests
-    if not loaded:
+    digest_counts = Counter(input_digests)
+    digests = set(digest_counts)
+    loaded_digests = file_digests(table.digests) & digests
+    if not loaded_digests:
         return SkippedFiles()
     snapshots = lake.history(source.table).snapshots
     loads = [(s.kind, files) for s in snapshots if (files := file_digests(s.digest.split()))]
-    latest = loads[-1][1] if loads else frozenset()
-    if source.has_facts and loaded == digests and not (has_folder or latest & digests):
+    latest_digests = loads[-1][1] if loads else frozenset()
+    if (
+        source.has_facts
+        and loaded_digests == digests
+        and not (has_folder or latest_digests & digests)
+    ):
         return SkippedFiles(remarks=(_REVERT_REMARK,))
-    intact, seen = set(loaded), set[str]()
+    intact_digests, seen_digests = set(loaded_digests), set[str]()
     for kind, files in loads:
         # A correction that is among the files themselves is meant to override the older ones.
-        if (source.has_facts or kind == "replace") and (files - digests or files & seen):
-            intact.clear()
-        intact |= files
-        seen |= files
+        if (source.has_facts or kind == "replace") and (files - digests or files & seen_digests):
+            intact_digests.clear()
+        intact_digests |= files
+        seen_digests |= files
     if source.has_facts:  # a new file may repeat an old one, because its values have returned
-        intact -= {digest for digest in loaded - latest if copies[digest] > 1}
-    is_intact = loaded <= intact & current_digests(table)
+        intact_digests -= {
+            digest for digest in loaded_digests - latest_digests if digest_counts[digest] > 1
+        }
+    is_intact = loaded_digests <= intact_digests & current_digests(table)
     return SkippedFiles(
-        loaded, tuple(_skipped_file_remarks(table, source, format, is_intact=is_intact))
+        loaded_digests, tuple(_skipped_file_remarks(table, source, format, is_intact=is_intact))
     )
 
 
@@ -105,16 +111,19 @@ def _skipped_file_remarks(
 def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
     """Returns the snapshot summary entries for an append."""
     formats = {*table.summary.get(_FORMATS_KEY, "").split(), _format_digest(format)}
-    unfilled = {*unfilled_columns(table), *undeclared_columns(table, source)}
-    return {_FORMATS_KEY: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
+    unfilled_names = {*unfilled_columns(table), *undeclared_columns(table, source)}
+    return {_FORMATS_KEY: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled_names)}
 
 
 def marks_for_replace_all(
     table: TableInfo, source: Source, digests: Iterable[str], format: Format
 ) -> dict[str, str]:
     """Returns the summary entries for a load that replaces all of a table's rows."""
-    others = sorted(d[_SHORT_DIGEST] for d in file_digests(table.digests) - {*digests})
-    marks = {_SUPERSEDED_KEY: " ".join(others) or "-", _FORMATS_KEY: _format_digest(format)}
+    superseded_digests = sorted(d[_SHORT_DIGEST] for d in file_digests(table.digests) - {*digests})
+    marks = {
+        _SUPERSEDED_KEY: " ".join(superseded_digests) or "-",
+        _FORMATS_KEY: _format_digest(format),
+    }
     if source.keep is not None or EXPIRED in table.summary:
         marks[EXPIRED] = ""
     return marks | _unfilled_mark(table, {*undeclared_columns(table, source)})
@@ -150,5 +159,7 @@ def file_digests(digests: Iterable[str]) -> frozenset[str]:
 
 def current_digests(table: TableInfo) -> frozenset[str]:
     """Returns the digests of files loaded since the last full replacement."""
-    superseded = set(table.summary.get(_SUPERSEDED_KEY, "").split())
-    return frozenset(d for d in file_digests(table.digests) if d[_SHORT_DIGEST] not in superseded)
+    superseded_digests = set(table.summary.get(_SUPERSEDED_KEY, "").split())
+    return frozenset(
+        d for d in file_digests(table.digests) if d[_SHORT_DIGEST] not in superseded_digests
+    )

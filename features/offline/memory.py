@@ -57,8 +57,8 @@ class _Table:
         return next(reversed(self.snapshots), None)
 
     def rows(self) -> pa.Table:
-        latest = self.latest()
-        return self.spec.schema.empty_table() if latest is None else self.snapshots[latest]
+        latest_id = self.latest()
+        return self.spec.schema.empty_table() if latest_id is None else self.snapshots[latest_id]
 
     def conform(self, data: ArrowRows) -> list[pa.Table]:
         tables = [data] if isinstance(data, pa.Table) else data
@@ -71,14 +71,16 @@ class _Table:
     def history(self) -> History:
         snapshots = [
             Snapshot(
-                id,
+                snapshot_id,
                 int(summary[COMMIT_TIME_KEY]),
-                self.snapshots[id].num_rows,
+                self.snapshots[snapshot_id].num_rows,
                 summary.get(COMMIT_KIND_KEY, "append"),
-                tags=tuple(sorted(tag for tag, tagged in self.tags.items() if tagged == id)),
+                tags=tuple(
+                    sorted(tag for tag, tagged_id in self.tags.items() if tagged_id == snapshot_id)
+                ),
                 digest=" ".join(digests_of(summary)),
             )
-            for id, summary in self.summaries.items()
+            for snapshot_id, summary in self.summaries.items()
         ]
         return History.of(self.spec.name, snapshots, self.past)
 
@@ -96,12 +98,12 @@ class MemoryLake:
     def create(self, table: TableSpec) -> None:
         """Creates a table or adds missing columns. Raises Conflict on a type mismatch."""
         with self._lock:
-            current = self._tables.setdefault(table.name, _Table(table))
-            if fields := list(current.spec.lacking(table)):
-                schema = pa.schema([*current.spec.schema, *fields])
-                current.spec = replace(current.spec, schema=schema)
-                for snapshot, rows in current.snapshots.items():
-                    current.snapshots[snapshot] = current.spec.conform(rows)
+            stored_table = self._tables.setdefault(table.name, _Table(table))
+            if fields := list(stored_table.spec.lacking(table)):
+                schema = pa.schema([*stored_table.spec.schema, *fields])
+                stored_table.spec = replace(stored_table.spec, schema=schema)
+                for snapshot, rows in stored_table.snapshots.items():
+                    stored_table.snapshots[snapshot] = stored_table.spec.conform(rows)
 
     def append(
         self,
@@ -121,10 +123,12 @@ class MemoryLake:
         self, table: _Table, rows: list[pa.Table], digest: str, summary: Mapping[str, str]
     ) -> int:
         check_digest_is_new(table.spec.name, table.digests(), digest)
-        latest, snapshot = table.latest(), next(self._ids)
-        before = {} if latest is None else table.summaries[latest]
+        latest_id, snapshot = table.latest(), next(self._ids)
+        previous_summary = {} if latest_id is None else table.summaries[latest_id]
         table.snapshots[snapshot] = pa.concat_tables(rows)
-        table.summaries[snapshot] = next_summary(before, summary, digest, self._clock.now())
+        table.summaries[snapshot] = next_summary(
+            previous_summary, summary, digest, self._clock.now()
+        )
         return snapshot
 
     def scan(
@@ -152,18 +156,23 @@ class MemoryLake:
         table = self._table(name)
         names = table.spec.checked(columns)
         with self._lock:
-            erased = 0
+            erased_count = 0
             for snapshot, rows in table.snapshots.items():
-                rest = rows.filter(pc.invert(matches(rows.select(names))))
-                erased, table.snapshots[snapshot] = rows.num_rows - rest.num_rows, rest
-            return EraseResult(erased, len(table.snapshots), len(table.snapshots) if erased else 0)
+                remaining_rows = rows.filter(pc.invert(matches(rows.select(names))))
+                erased_count, table.snapshots[snapshot] = (
+                    rows.num_rows - remaining_rows.num_rows,
+                    remaining_rows,
+                )
+            return EraseResult(
+                erased_count, len(table.snapshots), len(table.snapshots) if erased_count else 0
+            )
 
     def describe(self, name: str) -> TableInfo:
         """Returns a table's schema, row count and current snapshot."""
         table = self._table(name)
-        latest = table.latest()
-        summary = {} if latest is None else dict(table.summaries[latest])
-        return TableInfo(table.spec, table.rows().num_rows, latest, table.digests(), summary)
+        latest_id = table.latest()
+        summary = {} if latest_id is None else dict(table.summaries[latest_id])
+        return TableInfo(table.spec, table.rows().num_rows, latest_id, table.digests(), summary)
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
         """Returns a snapshot's summary, falling back to the latest snapshot."""
@@ -210,20 +219,20 @@ class MemoryLake:
         table = self._table(name)
         rows = table.conform(data)
         with self._lock:
-            remaining = exclude_rows(table.rows(), where)
-            removed = table.rows().num_rows - remaining.num_rows
-            if not (removed or any(part.num_rows for part in rows)):
+            remaining_rows = exclude_rows(table.rows(), where)
+            removed_count = table.rows().num_rows - remaining_rows.num_rows
+            if not (removed_count or any(part.num_rows for part in rows)):
                 return ReplaceResult(None, 0)
             properties = {**(summary or {}), COMMIT_KIND_KEY: "replace"}
             return ReplaceResult(
-                self._commit(table, [remaining, *rows], digest, properties), removed
+                self._commit(table, [remaining_rows, *rows], digest, properties), removed_count
             )
 
     def spans(self, name: str, column: str) -> list[ColumnSpan]:
         """Returns a column's value range as a single span, or no spans for an empty table."""
         values = self.scan(name, columns=[column]).column(column).cast(pa.int64())
-        ends = pc.min_max(values).as_py()
-        return [ColumnSpan(len(values), ends["min"], ends["max"])] if len(values) else []
+        bounds = pc.min_max(values).as_py()
+        return [ColumnSpan(len(values), bounds["min"], bounds["max"])] if len(values) else []
 
     def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
         """Does nothing, since an in-memory lake has no files to compact."""
@@ -238,13 +247,17 @@ class MemoryLake:
         with self._lock:
             tags = {tag: id for tag, id in table.tags.items() if tag not in verdict.untag}
             table.tags = tags | {t: id for t, id in verdict.tags.items() if id in table.snapshots}
-            expired = {id for id in verdict.gone if id in table.snapshots and not self._readers[id]}
-            if expired:
-                digests = [digest for id in expired for digest in digests_of(table.summaries[id])]
-                table.past = table.past.after(table.history().snapshots, expired, digests)
-            for snapshot in expired:
+            expired_ids = {
+                id for id in verdict.gone if id in table.snapshots and not self._readers[id]
+            }
+            if expired_ids:
+                digests = [
+                    digest for id in expired_ids for digest in digests_of(table.summaries[id])
+                ]
+                table.past = table.past.after(table.history().snapshots, expired_ids, digests)
+            for snapshot in expired_ids:
                 del table.snapshots[snapshot], table.summaries[snapshot]
-            return CleanupResult(len(expired))
+            return CleanupResult(len(expired_ids))
 
     def tables(self) -> list[str]:
         """Returns all table names in sorted order."""

@@ -21,10 +21,10 @@ class NullCounts:
     empty: Counter[str] = field(default_factory=Counter)
     absent: Counter[str] = field(default_factory=Counter)
 
-    def add_absent(self, column: str, rows: int) -> None:
-        """Records ``rows`` nulls for a column that is missing from a file."""
+    def add_absent(self, column: str, row_count: int) -> None:
+        """Records ``row_count`` nulls for a column that is missing from a file."""
         for counts in (self.nulls, self.empty, self.absent):
-            counts[column] += rows
+            counts[column] += row_count
 
     def add_nulls(self, rows: pa.Table) -> None:
         """Adds a batch's per-column null counts."""

@@ -56,15 +56,15 @@ class _InferredColumns:
         elif not is_index(name):
             self.left_out[name] = reason
 
-    def _infer_type(self, name: str, arrow: pa.DataType) -> tuple[DType | None, str]:
+    def _infer_type(self, name: str, arrow_type: pa.DataType) -> tuple[DType | None, str]:
         """Infers a column's type. Returns (type, "") or, on failure, (None, reason)."""
-        if (declared := self.needed.get(name)) is not None:
-            return declared, ""
+        if (declared_type := self.needed.get(name)) is not None:
+            return declared_type, ""
         if name.startswith("__"):
             return None, "names that begin with __ are reserved"
-        if is_local(arrow) and self.format.zone is None and name not in self.needed:
+        if is_local(arrow_type) and self.format.zone is None and name not in self.needed:
             return None, "its timestamps have no time zone (set one with --times)"
-        return natural_type(arrow)
+        return natural_type(arrow_type)
 
     def leave_out(self, error: BadColumn) -> None:
         """Handles a conversion error by widening the column to float or skipping it.
@@ -83,34 +83,43 @@ class _InferredColumns:
 
 
 def with_open_schema(
-    lake: Lake, source: Source, files: Sequence[DataFile], format: Format, needed: RequiredColumns
+    lake: Lake,
+    source: Source,
+    files: Sequence[DataFile],
+    format: Format,
+    required_columns: RequiredColumns,
 ) -> tuple[Source, Mapping[str, str]]:
     """Returns the source with its inferred schema, and the reason for each skipped column.
 
     Raises BadInput if a column that a feature needs does not fit, DefinitionError if there is
     neither a table nor a file with types.
     """
-    needed = {**dict.fromkeys(source.named_columns), **needed}
-    stored: Mapping[str, DType] = {}
+    required_columns = {**dict.fromkeys(source.named_columns), **required_columns}
+    stored_types: Mapping[str, DType] = {}
     if source.table in lake.tables():
-        stored = with_table_schema(source, lake).given_columns
+        stored_types = with_table_schema(source, lake).given_columns
     columns = _InferredColumns(
-        needed, format, dict(stored), {normalize_name(n): n for n in (*needed, *stored)}
+        required_columns,
+        format,
+        dict(stored_types),
+        {normalize_name(n): n for n in (*required_columns, *stored_types)},
     )
     for file in files:
         reader = open_file(file, format, columns.types)
         if reader.schema is not None:
-            repeated = duplicate_names(reader.names)
-            columns.left_out.update(dict.fromkeys(repeated, "the column appears twice in the file"))
-            fields = [reader.schema.field(name) for name in reader.names if name not in repeated]
+            duplicates = duplicate_names(reader.names)
+            columns.left_out.update(
+                dict.fromkeys(duplicates, "the column appears twice in the file")
+            )
+            fields = [reader.schema.field(name) for name in reader.names if name not in duplicates]
             for column in (*fields, *(pa.field(name, pa.string()) for name in file.folders)):
-                columns.add(column, is_new=column.name not in stored)
+                columns.add(column, is_new=column.name not in stored_types)
     if not columns.types:
         raise DefinitionError(
             f"source {source.name!r} declares no schema, and {files[0].name} has no column types",
             f"Run `tondo features preview {files[0].path}` to get a suggested schema.",
         )
-    for name in needed:
+    for name in required_columns:
         if name in columns.left_out:
             reason = columns.left_out[name]
             raise BadInput(
@@ -128,20 +137,20 @@ def _skip_invalid_columns(columns: _InferredColumns, file: DataFile) -> None:
     Columns that features need are checked later, when all rows are read.
     """
     rows = TypedRows.of(file, columns.types, columns.format)
-    unchecked = [n for n in rows.names if n in columns.widening or n not in columns.needed]
+    unchecked_names = [n for n in rows.names if n in columns.widening or n not in columns.needed]
     if (schema := rows.reader.schema) is not None:
-        kinds = {name: schema.field(rows.names[name]).type for name in unchecked}
-        unchecked = [
+        arrow_types = {name: schema.field(rows.names[name]).type for name in unchecked_names}
+        unchecked_names = [
             name
-            for name, kind in kinds.items()
+            for name, kind in arrow_types.items()
             if kind == pa.uint64() or (kind_of(kind), rows.schema[name]) not in _SAFE_CASTS
         ]
-    while unchecked:
-        types = {name: columns.types[name] for name in unchecked}
+    while unchecked_names:
+        types = {name: columns.types[name] for name in unchecked_names}
         try:
             for _ in TypedRows.of(file, types, columns.format).tables():
                 pass
             return
         except BadColumn as error:
             columns.leave_out(error)
-            unchecked.remove(error.column)
+            unchecked_names.remove(error.column)

@@ -39,8 +39,8 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
     if schema is not None and path.suffix.lower() == ".csv":
         for field in schema:
             if pa.types.is_nested(field.type):
-                what = f"CSV cannot hold the lists or maps of {field.name!r}"
-                raise BadInput(what, "Use .parquet.")
+                message = f"CSV cannot hold the lists or maps of {field.name!r}"
+                raise BadInput(message, "Use .parquet.")
 
 
 def check_writable(path: Path) -> None:
@@ -67,22 +67,22 @@ def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
     unsupported schema, or Unavailable on an I/O error.
     """
     check_output(path)
-    rest = map(_prepare_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
-    first = next(rest, None)
-    if first is None or not first.num_columns:
+    table_iter = map(_prepare_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
+    first_table = next(table_iter, None)
+    if first_table is None or not first_table.num_columns:
         raise BadInput(
             f"cannot write {path.name}: the data has no columns",
             "Check that the input is not empty.",
         )
-    check_output(path, first.schema)
+    check_output(path, first_table.schema)
     if path.suffix.lower() == ".parquet":
-        _check_parquet(first.schema)
-    open_writer, rows = _WRITERS[path.suffix.lower()], 0
-    with atomic_output(path) as temporary, open_writer(temporary, first.schema) as writer:
-        for table in itertools.chain([first], rest):
-            writer.write_table(table.cast(first.schema))
-            rows += table.num_rows
-    return rows
+        _check_parquet(first_table.schema)
+    open_writer, row_count = _WRITERS[path.suffix.lower()], 0
+    with atomic_output(path) as temp_path, open_writer(temp_path, first_table.schema) as writer:
+        for table in itertools.chain([first_table], table_iter):
+            writer.write_table(table.cast(first_table.schema))
+            row_count += table.num_rows
+    return row_count
 
 
 def _check_parquet(schema: pa.Schema) -> None:
@@ -92,8 +92,8 @@ def _check_parquet(schema: pa.Schema) -> None:
             try:
                 pq.ParquetWriter(pa.BufferOutputStream(), pa.schema([field])).close()
             except pa.ArrowNotImplementedError:
-                what = f"column {field.name!r} has type {field.type}, which Parquet cannot store"
-                raise BadInput(what, "Remove that column from the rows.") from None
+                message = f"column {field.name!r} has type {field.type}, which Parquet cannot store"
+                raise BadInput(message, "Remove that column from the rows.") from None
 
 
 def _prepare_for_csv(table: pa.Table) -> pa.Table:
@@ -107,8 +107,8 @@ def _prepare_for_csv(table: pa.Table) -> pa.Table:
         try:
             table = table.set_column(index, field.name, _as_csv(table.column(index)))
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-            what = f"CSV cannot hold column {field.name!r} of type {field.type}"
-            raise BadInput(what, "Use .parquet.") from None
+            message = f"CSV cannot hold column {field.name!r} of type {field.type}"
+            raise BadInput(message, "Use .parquet.") from None
     return table
 
 
@@ -120,16 +120,16 @@ def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
         return pa.array([None if n is None else f"{n}{unit}" for n in counts], pa.string())
     if isinstance(values.type, pa.BaseExtensionType):
         raise pa.ArrowNotImplementedError  # the numbers that it stores would mislead
-    texts = values.cast(pa.string())  # which fails where the writer would
-    return texts if pa.types.is_string_view(values.type) else values
+    strings = values.cast(pa.string())  # which fails where the writer would
+    return strings if pa.types.is_string_view(values.type) else values
 
 
 @contextmanager
 def atomic_output(path: Path) -> Iterator[Path]:
     """Yields a temporary path that atomically replaces ``path``. Raises Unavailable on failure."""
     try:
-        with atomic_write(path, unique_temporary(path)) as temporary:
-            yield temporary
+        with atomic_write(path, unique_temporary(path)) as temp_path:
+            yield temp_path
     except OSError as error:
         raise Unavailable(
             f"cannot write {path}: {error.strerror or error}",
@@ -138,14 +138,14 @@ def atomic_output(path: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def scratch_beside(out: Path) -> Iterator[Path]:
-    """Creates a temporary folder next to ``out``. Raises Unavailable if using it fails."""
-    parent, prefix = out.absolute().parent, f".{out.name}."
+def scratch_beside(path: Path) -> Iterator[Path]:
+    """Creates a temporary folder next to ``path``. Raises Unavailable if using it fails."""
+    parent, prefix = path.absolute().parent, f".{path.name}."
     try:
-        scratch = TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
+        temp_dir = TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
     except OSError as error:  # name the folder that the user chose, not the temporary one
         raise OSError(error.errno, error.strerror, str(parent)) from None
-    with scratch as folder:
+    with temp_dir as folder:
         try:
             yield Path(folder)
         except OSError as error:
@@ -165,18 +165,18 @@ def scratch_in(parent: Path | str | None) -> Iterator[str]:
         with TemporaryDirectory(prefix="tondo-", dir=parent) as folder:
             yield folder
     else:
-        with scratch_at(str(parent)) as address:
-            yield address
+        with scratch_at(str(parent)) as url:
+            yield url
 
 
 @contextmanager
-def scratch_at(address: str) -> Iterator[str]:
+def scratch_at(url: str) -> Iterator[str]:
     """Creates a temporary folder under an object storage URL, and removes it on exit."""
-    name = f"{address}/{uuid.uuid4().hex}"
+    name = f"{url}/{uuid.uuid4().hex}"
     try:
         yield name
     finally:
-        open_storage(address).at(name.rpartition("/")[2]).clear()
+        open_storage(url).at(name.rpartition("/")[2]).clear()
 
 
 def _parquet_writer(path: Path, schema: pa.Schema) -> Any:

@@ -52,11 +52,11 @@ def copy_external_events(
     spine: pa.Table | str | Path,
     time_column: str,
     inclusive: bool,
-    run: Runner,
-    scratch: Callable[[], ExchangePath],
+    runner: Runner,
+    get_scratch: Callable[[], ExchangePath],
 ) -> dict[str, EventFiles]:
-    """Copies external and joined events to ``scratch()``. Returns the files by source."""
-    work, joined = list[ExternalCopyTask](), list[ExternalCopyTask]()
+    """Copies external and joined events to ``get_scratch()``. Returns the files by source."""
+    external_tasks, joined_tasks = list[ExternalCopyTask](), list[ExternalCopyTask]()
     sources = {view.view.source.name: view.view.source for view in plan.views}
     for name, source in sources.items():
         views = plan.views_of(name)
@@ -64,30 +64,34 @@ def copy_external_events(
         is_joined = join_plan(source, columns) is not None
         if is_joined or source.at is not None:
             span = span_of(spine, plan, time_column, plan.lag)
-            where = tuple(conditions_for(views, span, inclusive))
-            folder, snapshot = f"{scratch()}/{name}", snapshots[source.table]
-            copy = ExternalCopyTask(source, snapshot, columns, where, folder)
-            (joined if is_joined else work).append(copy)
-    copies = run("read tables outside", write_copy, work) if work else []
-    for copy in joined:  # here, because only this process has the lake
-        pieces = events_of(copy.source, lake, snapshots).pieces
-        copies.append(write_files(pieces(copy.snapshot, copy.columns, copy.where), copy.folder))
-    return dict(zip([copy.source.name for copy in (*work, *joined)], copies, strict=True))
+            conditions = tuple(conditions_for(views, span, inclusive))
+            folder, snapshot = f"{get_scratch()}/{name}", snapshots[source.table]
+            task = ExternalCopyTask(source, snapshot, columns, conditions, folder)
+            (joined_tasks if is_joined else external_tasks).append(task)
+    copies = runner("read tables outside", write_copy, external_tasks) if external_tasks else []
+    for task in joined_tasks:  # here, because only this process has the lake
+        read_batches = events_of(task.source, lake, snapshots).pieces
+        copies.append(
+            write_files(read_batches(task.snapshot, task.columns, task.where), task.folder)
+        )
+    return dict(
+        zip([task.source.name for task in (*external_tasks, *joined_tasks)], copies, strict=True)
+    )
 
 
-def write_copy(work: ExternalCopyTask) -> EventFiles:
+def write_copy(task: ExternalCopyTask) -> EventFiles:
     """Copies the selected part of an external table to Parquet files."""
-    pieces = open_external(work.source).pieces(work.snapshot, work.columns, work.where)
-    return write_files(pieces, work.folder)
+    batches = open_external(task.source).pieces(task.snapshot, task.columns, task.where)
+    return write_files(batches, task.folder)
 
 
-def write_files(pieces: Iterable[pa.Table], location: str) -> EventFiles:
+def write_files(batches: Iterable[pa.Table], location: str) -> EventFiles:
     """Streams batches into Parquet files under ``location``."""
-    storage, folder = file_system(location)
-    storage.create_dir(folder)
+    filesystem, folder = file_system(location)
+    filesystem.create_dir(folder)
     files, writer = list[EventFile](), None
     try:
-        for rows in pieces:
+        for rows in batches:
             if writer is None or files[-1].rows >= _FILE_ROWS:
                 if writer is not None:
                     writer.close()
@@ -96,7 +100,7 @@ def write_files(pieces: Iterable[pa.Table], location: str) -> EventFiles:
                     f"{folder}/{name}",
                     rows.schema,
                     compression="lz4",
-                    filesystem=storage,
+                    filesystem=filesystem,
                     use_dictionary=False,  # not worth it for a file that is read once
                 )
                 files.append(EventFile(f"{location}/{name}", 0))
@@ -134,16 +138,18 @@ def conditions_for(
     if span is None:
         return [Condition(source.event_time, "in", [])]
     start, end = span
-    available = Condition(source.available_at, operator, end)
+    availability_filter = Condition(source.available_at, operator, end)
     if source.event_id is not None:
-        return [available]
-    conditions = [available, Condition(source.event_time, operator, end)]
-    windows = [(part.window, view) for view in views for part in view.aggregations.values()]
-    starts = [
+        return [availability_filter]
+    conditions = [availability_filter, Condition(source.event_time, operator, end)]
+    windows = [
+        (aggregation.window, view) for view in views for aggregation in view.aggregations.values()
+    ]
+    window_starts = [
         window_start(start, window, hop_of(window, view.view.hop))
         for window, view in windows
         if window is not None
     ]
-    if starts and len(starts) == len(windows):
-        conditions.append(Condition(source.event_time, ">=", min(starts)))
+    if window_starts and len(window_starts) == len(windows):
+        conditions.append(Condition(source.event_time, ">=", min(window_starts)))
     return conditions

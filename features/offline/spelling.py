@@ -22,15 +22,15 @@ _MIN_SIMILARITY = 0.85
 
 def similar_value(op: str, text: str, values: pa.Array) -> str | None:
     """Returns a value that matches ``text`` except for case, separators or a typo, or None."""
-    normalized, word = _normalize(values), _normalize(pa.array([text]))[0].as_py()
+    normalized_values, word = _normalize(values), _normalize(pa.array([text]))[0].as_py()
     if not word:
         return None
-    index = pc.index(MATCHERS[op](normalized, word), True).as_py()
+    index = pc.index(MATCHERS[op](normalized_values, word), True).as_py()
     if index >= 0:
         return str(values[index].as_py())
     if len(values) > _MAX_CATEGORIES:
         return None
-    for value, candidate in zip(values.to_pylist(), normalized.to_pylist(), strict=True):
+    for value, candidate in zip(values.to_pylist(), normalized_values.to_pylist(), strict=True):
         words = [] if op == "eq" else re.findall(r"[^\W_]+", value.lower()[:200])
         if any(_is_misspelling(word, part) for part in (candidate, *words)):
             return str(value)
@@ -52,5 +52,5 @@ def _consonants(word: str) -> str:
     return re.sub("[aeiouy]", "", word)
 
 
-def _normalize(texts: pa.Array) -> pa.Array:
-    return pc.replace_substring_regex(pc.utf8_lower(texts), r"[\s\pZ_-]", "")
+def _normalize(strings: pa.Array) -> pa.Array:
+    return pc.replace_substring_regex(pc.utf8_lower(strings), r"[\s\pZ_-]", "")

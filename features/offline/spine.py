@@ -75,7 +75,7 @@ def spine_parts(
 
 
 def _has_rows(rows: WholeFiles) -> bool:
-    return any(piece.rows for reader in rows.files for piece in read_pieces(reader, []))
+    return any(batch.rows for reader in rows.files for batch in read_pieces(reader, []))
 
 
 def _cast_columns(
@@ -84,7 +84,7 @@ def _cast_columns(
     """Casts numeric columns to their declared types."""
     first_row = 1
     for table in tables:
-        typed = table
+        typed_table = table
         for name, dtype in types.items():
             kind, values = kind_of(table[name].type), table[name]
             if (kind, dtype) in _NUMERIC_CASTS:
@@ -95,9 +95,9 @@ def _cast_columns(
                 values = pc.if_else(values.is_null(nan_is_null=True), None, values)
             else:
                 continue
-            typed = typed.set_column(table.column_names.index(name), name, values)
+            typed_table = typed_table.set_column(table.column_names.index(name), name, values)
         first_row += table.num_rows
-        yield typed
+        yield typed_table
 
 
 def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
@@ -113,22 +113,22 @@ def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
 
 def _repartition(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
     """Yields the rows in equal-sized parts, or one empty part if there are no rows."""
-    rest: pa.Table | None = None
-    emitted = False
+    pending_rows: pa.Table | None = None
+    has_yielded = False
     for table in tables:
-        rest = table if rest is None else pa.concat_tables([rest, table])
-        while rest.num_rows >= PART_ROWS:
-            yield rest.slice(0, PART_ROWS).combine_chunks()
-            rest, emitted = rest.slice(PART_ROWS), True
-    if rest is not None and (rest.num_rows or not emitted):
-        yield rest.combine_chunks()
+        pending_rows = table if pending_rows is None else pa.concat_tables([pending_rows, table])
+        while pending_rows.num_rows >= PART_ROWS:
+            yield pending_rows.slice(0, PART_ROWS).combine_chunks()
+            pending_rows, has_yielded = pending_rows.slice(PART_ROWS), True
+    if pending_rows is not None and (pending_rows.num_rows or not has_yielded):
+        yield pending_rows.combine_chunks()
 
 
 def _check_columns(names: list[str], types: dict[str, DType], time_column: str) -> None:
     for name in types:
         if name not in names:
-            what = "time column" if name == time_column else "column"
+            column_kind = "time column" if name == time_column else "column"
             hint = did_you_mean(name, names, "columns of the spine")
             if name == time_column == EVENT_TIME:
                 hint += " Specify the time column with --time."
-            raise BadInput(f"the spine has no {what} {name!r}", hint)
+            raise BadInput(f"the spine has no {column_kind} {name!r}", hint)

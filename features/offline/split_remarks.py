@@ -21,9 +21,9 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
     splits, time_column = training_set.splits, training_set.time_column
     if not (splits and training_set.rows):
         return
-    by_entity = [split for split in splits.values() if isinstance(split, EntitySplit)]
-    keys = list(dict.fromkeys(name for split in by_entity for name in split.columns))
-    sizes, overlaps, unassigned = Counter[str](), Counter[tuple[str, str]](), 0
+    entity_splits = [split for split in splits.values() if isinstance(split, EntitySplit)]
+    keys = list(dict.fromkeys(name for split in entity_splits for name in split.columns))
+    sizes, overlaps, omitted_rows = Counter[str](), Counter[tuple[str, str]](), 0
     with pq.ParquetFile(training_set.path, pre_buffer=False) as file:
         for batch in file.iter_batches(columns=[*dict.fromkeys([time_column, *keys])]):
             rows = pa.Table.from_batches([batch])
@@ -31,18 +31,22 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
             sizes.update({name: int(mask.sum()) for name, mask in masks.items()})
             for first, second in combinations(masks, 2):
                 overlaps[first, second] += int((masks[first] & masks[second]).sum())
-            unassigned += int((~np.any(list(masks.values()), axis=0)).sum())
+            omitted_rows += int((~np.any(list(masks.values()), axis=0)).sum())
     yield from (f"The split {name!r} has no rows." for name in splits if not sizes[name])
     for (first, second), count in overlaps.items():
         if count:
             yield f"The splits {first!r} and {second!r} have {rows_text(count)} in common."
-    if unassigned:
-        remark = f"The splits omit {unassigned:,} of {rows_text(training_set.rows)}."
-        if 0 < (parts := sum(split.end - split.first for split in by_entity)) < PARTS:
-            remark += f" Split sizes are percentages, and these add up to {parts / PARTS:.1%}."
+    if omitted_rows:
+        remark = f"The splits omit {omitted_rows:,} of {rows_text(training_set.rows)}."
+        if 0 < (bucket_count := sum(split.end - split.first for split in entity_splits)) < PARTS:
+            remark += (
+                f" Split sizes are percentages, and these add up to {bucket_count / PARTS:.1%}."
+            )
         yield remark
-    if partial := [view.key_columns for view in plan.views if set(view.key_columns) < set(keys)]:
+    if partial_keys := [
+        view.key_columns for view in plan.views if set(view.key_columns) < set(keys)
+    ]:
         yield (
             f"Rows are split by the combination of {', '.join(keys)}, so the same "
-            f"{', '.join(partial[0])} can be in several splits."
+            f"{', '.join(partial_keys[0])} can be in several splits."
         )

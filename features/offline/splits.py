@@ -43,18 +43,20 @@ Split = tuple[int | None, int | None] | EntitySplit
 
 
 def entity_splits(
-    columns: tuple[str, ...], shares: dict[str, int], seed: int = 0
+    columns: tuple[str, ...], sizes: dict[str, int], seed: int = 0
 ) -> dict[str, EntitySplit]:
     """Builds adjacent splits from sizes in thousandths. Raises BadInput above 100%."""
-    if (total := sum(shares.values())) > PARTS:
+    if (total := sum(sizes.values())) > PARTS:
         raise BadInput(
             f"the split sizes add up to {total / 10:g}%, which exceeds 100%",
             "Reduce the sizes so that they add up to at most 100%.",
         )
-    if small := [name for name, size in shares.items() if size < 1]:
-        raise BadInput(f"the size of split {small[0]!r} is less than 0.1%", "Use at least 0.1%.")
+    if empty_splits := [name for name, size in sizes.items() if size < 1]:
+        raise BadInput(
+            f"the size of split {empty_splits[0]!r} is less than 0.1%", "Use at least 0.1%."
+        )
     splits, start = {}, 0
-    for name, size in shares.items():
+    for name, size in sizes.items():
         splits[name] = EntitySplit(columns, start, start + size, seed)
         start += size
     return splits
@@ -75,8 +77,8 @@ def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[n
         if split.seed:
             seeds = np.full(rows.num_rows, split.seed, dtype=np.int64)
             keys = keys.append_column("__seed", pa.array(seeds))
-        parts = bucket_of(keys, PARTS)
-        return has_key & (parts >= split.first) & (parts < split.end)
+        bucket_ids = bucket_of(keys, PARTS)
+        return has_key & (bucket_ids >= split.first) & (bucket_ids < split.end)
     times = rows.column(time_column).cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
     start, end = split
     mask = pa.array(np.ones(rows.num_rows, dtype=bool))
@@ -96,9 +98,9 @@ def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:
     return rows
 
 
-def _is_string_variant(kind: pa.DataType) -> bool:
-    text = kind.value_type if pa.types.is_dictionary(kind) else kind
-    return kind != pa.string() and text in (pa.string(), pa.large_string(), pa.string_view())
+def _is_string_variant(arrow_type: pa.DataType) -> bool:
+    text = arrow_type.value_type if pa.types.is_dictionary(arrow_type) else arrow_type
+    return arrow_type != pa.string() and text in (pa.string(), pa.large_string(), pa.string_view())
 
 
 def _convert_legacy_keys(keys: pa.Table) -> pa.Table:

@@ -85,54 +85,61 @@ def staged_join(
     """
     # If tasks exchange files through object storage, only this process can access the spine file
     # and the output path. An in-memory spine is written here to avoid sending it to a task.
-    run_io = run if is_local(job.spine) else run_sequentially
+    io_runner = run if is_local(job.spine) else run_sequentially
 
     def write_spine(spine: pa.Table | str | Path) -> list[int]:
         return write_parts(job.spine, spine_parts(spine, job.plan, job.time_column))
 
-    run_spine = run_sequentially if isinstance(spine, pa.Table) else run_io
-    (rows,) = run_spine("spine", write_spine, [spine])
+    spine_runner = run_sequentially if isinstance(spine, pa.Table) else io_runner
+    (rows,) = spine_runner("spine", write_spine, [spine])
     parts = range(len(rows))
     counts = run("exchange spine", partial(split_spine, job), parts)
     duplicate_files = _find_duplicate_rows(job, sources, run)
     job = replace(job, plan=_without_ids(job.plan))
     chunks = list(_event_chunks(job, sources, duplicate_files))
     chunk_rows = run("exchange events", partial(split_events, job), chunks)
-    exchanged = list(zip(chunks, chunk_rows, strict=True))
-    ranges = [
+    chunks_with_counts = list(zip(chunks, chunk_rows, strict=True))
+    tasks_by_view = [
         _split_hot_buckets(
             _plan_bucket_tasks(
-                job, index, counts, sources[view.view.source.name], duplicate_files, exchanged
+                job,
+                index,
+                counts,
+                sources[view.view.source.name],
+                duplicate_files,
+                chunks_with_counts,
             ),
             run,
         )
         for index, view in enumerate(job.plan.views)
     ]
-    view_errors = run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
-    request_errors = run("finish part", partial(finish_part, job, ranges), parts)
+    view_errors = run(
+        "join bucket", join_bucket, list(itertools.chain.from_iterable(tasks_by_view))
+    )
+    request_errors = run("finish part", partial(finish_part, job, tasks_by_view), parts)
     if bad_values is not None:
         bad_values.update(*view_errors, *request_errors)
 
     def write_output(path: Path) -> int:
         return write_tables(path, (read_partition([job.finished_part(part)], 0) for part in parts))
 
-    return run_io("write", write_output, [out])[0]
+    return io_runner("write", write_output, [out])[0]
 
 
 def run_sequentially(
     stage: str, task: Callable[[Work], Result], work: Sequence[Work]
 ) -> list[Result]:
     """A ``Runner`` that runs tasks sequentially in this process."""
-    return [task(piece) for piece in work]
+    return [task(item) for item in work]
 
 
-def bucket_count(rows: int, workers: int) -> int:
+def bucket_count(row_count: int, workers: int) -> int:
     """Chooses a bucket count that uses all workers and targets ``TASK_ROWS`` per task.
 
     It is a power of two, so that it divides the number of buckets of a table.
     """
-    tasks = max(workers, -(-rows // TASK_ROWS))
-    return min(MAX_BUCKETS, 1 << (tasks - 1).bit_length())
+    task_count = max(workers, -(-row_count // TASK_ROWS))
+    return min(MAX_BUCKETS, 1 << (task_count - 1).bit_length())
 
 
 def split_spine(job: JoinJob, part: int) -> list[list[int]]:
@@ -149,74 +156,78 @@ def split_spine(job: JoinJob, part: int) -> list[list[int]]:
     return [counts[view.key_columns] for view in job.plan.views]
 
 
-def split_events(job: JoinJob, work: EventChunk) -> list[int]:
+def split_events(job: JoinJob, task: EventChunk) -> list[int]:
     """Partitions a chunk of events by entity key. Returns the row count per bucket."""
-    events = read_files(work.files, work.view.view.source, work.columns, work.repeated)
-    bucket_ids = bucket_of(events.select(work.view.view.entity.keys), job.buckets)
-    path = job.events_of_chunk(work.view, work.chunk)
+    events = read_files(task.files, task.view.view.source, task.columns, task.repeated)
+    bucket_ids = bucket_of(events.select(task.view.view.entity.keys), job.buckets)
+    path = job.events_of_chunk(task.view, task.chunk)
     return write_split(path, events, bucket_ids, job.buckets)
 
 
-def join_bucket(work: BucketRange) -> BadValues:
+def join_bucket(task: BucketRange) -> BadValues:
     """Computes a view's features for one bucket and partitions the results by spine part."""
-    job, view = work.job, work.view
-    spines = [read_partition([job.keys_of_part(view, part)], work.bucket) for part in work.parts]
-    if work.share is not None:
-        span = (work.share.start, work.share.end)
+    job, view = task.job, task.view
+    spines = [read_partition([job.keys_of_part(view, part)], task.bucket) for part in task.parts]
+    if task.share is not None:
+        span = (task.share.start, task.share.end)
         spines = [filter_time_range(spine, AS_OF, *span) for spine in spines]
     spine = pa.concat_tables(spines).combine_chunks()
     keys, lag = spine.drop_columns([ROW]), job.plan.lag
-    features = features_as_of(view, read_task_events(work), keys, inclusive=job.inclusive, lag=lag)
+    features = features_as_of(view, read_task_events(task), keys, inclusive=job.inclusive, lag=lag)
     results = stored_table(job.plan, view, features).append_column(ROW, spine.column(ROW))
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
-    slices = (results.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
-    write_parts(work.result, slices)
+    slices = (results.slice(start, t.num_rows) for start, t in zip(starts, spines, strict=False))
+    write_parts(task.result, slices)
     bad_values = BadValues()
     bad_values.count(view.role, features)
     return bad_values
 
 
-def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
+def finish_part(
+    job: JoinJob, tasks_by_view: Sequence[Sequence[BucketRange]], part: int
+) -> BadValues:
     """Assembles a spine part's stored features and computes its request features.
 
-    ``ranges`` are the tasks of stage 2, by view. Returns the bad values of the request views.
+    ``tasks_by_view`` are the tasks of stage 2. Returns the bad values of the request views.
     """
-    stored = {
+    stored_features = {
         view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW])
-        for view, tasks in zip(job.plan.views, ranges, strict=True)
+        for view, tasks in zip(job.plan.views, tasks_by_view, strict=True)
     }
     bad_values = BadValues()
-    joined = assemble(
-        job.plan, read_partition([job.spine], part), job.time_column, stored, bad_values
+    joined_table = assemble(
+        job.plan, read_partition([job.spine], part), job.time_column, stored_features, bad_values
     )
-    write_parts(job.finished_part(part), [joined])
+    write_parts(job.finished_part(part), [joined_table])
     return bad_values
 
 
 def _read_features(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
     """Collects a view's computed features for one spine part from all buckets."""
-    buckets: list[pa.Table] = []
-    ranges = [work for work in ranges if part in work.parts]
-    for _, tasks in itertools.groupby(ranges, key=lambda work: work.bucket):
+    bucket_tables: list[pa.Table] = []
+    ranges = [task for task in ranges if part in task.parts]
+    for _, tasks in itertools.groupby(ranges, key=lambda task: task.bucket):
         tables: dict[tuple[str, ...], list[pa.Table]] = {}
-        for work in tasks:
-            features = () if work.share is None else work.share.features
-            results = read_partition([work.result], part - work.parts.start)
+        for task in tasks:
+            features = () if task.share is None else task.share.features
+            results = read_partition([task.result], part - task.parts.start)
             tables.setdefault(features, []).append(results)
-        merged = _merge_columns([pa.concat_tables(results) for results in tables.values()])
-        buckets.append(merged.select(buckets[0].column_names) if buckets else merged)
-    return pa.concat_tables(buckets)
+        merged_table = _merge_columns([pa.concat_tables(results) for results in tables.values()])
+        bucket_tables.append(
+            merged_table.select(bucket_tables[0].column_names) if bucket_tables else merged_table
+        )
+    return pa.concat_tables(bucket_tables)
 
 
 def _merge_columns(tables: Sequence[pa.Table]) -> pa.Table:
     """Combines the columns of tables that have the same rows, aligned by row number."""
     if len(tables) == 1:
         return tables[0]
-    merged, *others = (_sort_by_row(table) for table in tables)
-    for table in others:
+    merged_table, *other_tables = (_sort_by_row(table) for table in tables)
+    for table in other_tables:
         for name in table.drop_columns([ROW]).column_names:
-            merged = merged.append_column(name, table.column(name))
-    return merged
+            merged_table = merged_table.append_column(name, table.column(name))
+    return merged_table
 
 
 def _sort_by_row(rows: pa.Table) -> pa.Table:
@@ -244,13 +255,13 @@ def _find_duplicate_rows(
                 buckets.append(IdBucket(source, tuple(paths), bucket, result))
     run("exchange ids", split_ids, chunks)
     duplicate_files: dict[str, tuple[str, ...]] = {}
-    for work, count in zip(
+    for task, count in zip(
         buckets, run("find repeated ids", find_duplicate_events, buckets), strict=True
     ):
         if count:
-            duplicate_files[work.source.name] = (
-                *duplicate_files.get(work.source.name, ()),
-                work.result,
+            duplicate_files[task.source.name] = (
+                *duplicate_files.get(task.source.name, ()),
+                task.result,
             )
     return duplicate_files
 
@@ -268,11 +279,11 @@ def _event_chunks(
     job: JoinJob, sources: Mapping[str, EventFiles], duplicate_files: Mapping[str, tuple[str, ...]]
 ) -> Iterator[EventChunk]:
     """Yields partitioning tasks for each source not already bucketed by entity key."""
-    sides: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
+    views_by_key: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
     for view in job.plan.views:
         if not sources[view.view.source.name].is_bucketed_for(view, job.buckets):
-            sides.setdefault(event_partition_key(view), []).append(view)
-    for (source, _), views in sides.items():
+            views_by_key.setdefault(event_partition_key(view), []).append(view)
+    for (source, _), views in views_by_key.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
         for chunk, files in enumerate(group_files(sources[source].files, TASK_ROWS)):
             yield EventChunk(views[0], columns, chunk, files, duplicate_files.get(source, ()))
@@ -283,20 +294,20 @@ def _plan_bucket_tasks(
     index: int,
     counts: Sequence[list[list[int]]],
     event_files: EventFiles,
-    repeated: Mapping[str, tuple[str, ...]],
-    exchanged: Sequence[tuple[EventChunk, list[int]]],
+    duplicates_by_source: Mapping[str, tuple[str, ...]],
+    chunks_with_counts: Sequence[tuple[EventChunk, list[int]]],
 ) -> Iterator[BucketRange]:
     view = job.plan.views[index]
-    bucketed = event_files.is_bucketed_for(view, job.buckets)
+    is_bucketed = event_files.is_bucketed_for(view, job.buckets)
     chunks = [
         (c, rows)
-        for c, rows in exchanged
+        for c, rows in chunks_with_counts
         if event_partition_key(c.view) == event_partition_key(view)
     ]
     paths = tuple(job.events_of_chunk(view, chunk.chunk) for chunk, _ in chunks)
-    duplicate_files = repeated.get(view.view.source.name, ())
+    duplicate_files = duplicates_by_source.get(view.view.source.name, ())
     for bucket in range(job.buckets):
-        files = event_files.of_bucket(bucket, job.buckets) if bucketed else ()
+        files = event_files.of_bucket(bucket, job.buckets) if is_bucketed else ()
         events = sum(file.rows for file in files) + sum(rows[bucket] for _, rows in chunks)
         for parts in row_ranges([count[index][bucket] for count in counts], TASK_ROWS):
             yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)
@@ -305,7 +316,10 @@ def _plan_bucket_tasks(
 def _split_hot_buckets(ranges: Iterable[BucketRange], run: Runner) -> list[BucketRange]:
     """Splits the tasks of oversized buckets into smaller tasks."""
     tasks = list(ranges)
-    hot = [work for work in tasks if work.rows > _HOT_BUCKET_FACTOR * TASK_ROWS]
-    cuts = run("cut hot buckets", lambda work: find_split_times(work, TASK_ROWS), hot)
-    subtasks = {work.result: split_task(work, times) for work, times in zip(hot, cuts, strict=True)}
-    return [task for work in tasks for task in subtasks.get(work.result, [work])]
+    hot_tasks = [task for task in tasks if task.rows > _HOT_BUCKET_FACTOR * TASK_ROWS]
+    split_times = run("cut hot buckets", lambda task: find_split_times(task, TASK_ROWS), hot_tasks)
+    subtasks = {
+        task.result: split_task(task, times)
+        for task, times in zip(hot_tasks, split_times, strict=True)
+    }
+    return [subtask for task in tasks for subtask in subtasks.get(task.result, [task])]

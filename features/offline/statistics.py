@@ -108,7 +108,7 @@ def view_statistics(
         tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder,
     ):
         sample = sample_events(view, lake, snapshot, now, between, rows, seed)
-        times = pc.min_max(sample.column(_EVENT_TIME).cast(pa.int64())).as_py()
+        time_bounds = pc.min_max(sample.column(_EVENT_TIME).cast(pa.int64())).as_py()
         columns = _compute_features(plan, lake, sample, snapshots, Path(folder))
         features = tuple(statistics_of(output.feature, column) for output, column in columns)
     return ViewStatistics(
@@ -117,8 +117,8 @@ def view_statistics(
         view.source.table,
         snapshot,
         at=now,
-        start=times["min"],
-        until=times["max"],
+        start=time_bounds["min"],
+        until=time_bounds["max"],
         rows=sample.num_rows,
         features=features,
     )
@@ -129,22 +129,26 @@ def _compute_features(
 ) -> Iterator[tuple[OutputFeature, pa.ChunkedArray]]:
     """Yields each output feature with its values for the sampled events."""
     (view,) = plan.views
-    after, before = folder / "after.parquet", folder / "before.parquet"
+    after_path, before_path = folder / "after.parquet", folder / "before.parquet"
     join_local(
-        plan, lake, sample, after, time_column=_KNOWN_AT, inclusive=True, snapshots=snapshots
+        plan, lake, sample, after_path, time_column=_KNOWN_AT, inclusive=True, snapshots=snapshots
     )
-    time_dependent = tuple(
+    time_features = tuple(
         name for name in view.features if name in time_dependent_features(view.derived)
     )
-    if time_dependent:
-        subset = ViewPlan.of(view.role, view.view, view.key_columns, time_dependent)
-        outputs = tuple(output for output in plan.outputs if output.feature in time_dependent)
-        earlier = replace(plan, views=(subset,), outputs=outputs)
-        join_local(earlier, lake, sample, before, time_column=_KNOWN_AT, snapshots=snapshots)
+    if time_features:
+        subset = ViewPlan.of(view.role, view.view, view.key_columns, time_features)
+        outputs = tuple(output for output in plan.outputs if output.feature in time_features)
+        pre_event_plan = replace(plan, views=(subset,), outputs=outputs)
+        join_local(
+            pre_event_plan, lake, sample, before_path, time_column=_KNOWN_AT, snapshots=snapshots
+        )
     for output in plan.outputs:
-        column = pq.read_table(after, columns=[output.column]).column(0)
-        if output.feature in time_dependent:
-            column = pc.coalesce(pq.read_table(before, columns=[output.column]).column(0), column)
+        column = pq.read_table(after_path, columns=[output.column]).column(0)
+        if output.feature in time_features:
+            column = pc.coalesce(
+                pq.read_table(before_path, columns=[output.column]).column(0), column
+            )
         yield output, column
 
 
@@ -154,34 +158,36 @@ def sample_events(
     snapshot: int,
     now: int,
     time_range: TimeBounds,
-    rows: int,
+    max_rows: int,
     seed: int,
 ) -> pa.Table:
-    """Samples up to ``rows`` events uniformly.
+    """Samples up to ``max_rows`` events uniformly.
 
     Returns their keys, event times and the times at which they became visible. Events that are not
     visible yet are skipped.
     """
     keys, source = view.entity.keys, view.source
-    random, sample = np.random.default_rng(seed), None
-    for piece in _read_batches(view, lake, snapshot, time_range):
+    rng, sample = np.random.default_rng(seed), None
+    for batch in _read_batches(view, lake, snapshot, time_range):
         if before_image := source.before_image:
-            piece = piece.filter(pc.invert(pc.fill_null(piece.column(before_image), False)))
+            batch = batch.filter(pc.invert(pc.fill_null(batch.column(before_image), False)))
         event_times, available_times = (
-            piece.column(source.event_time),
-            piece.column(source.available_at),
+            batch.column(source.event_time),
+            batch.column(source.available_at),
         )
         visible_times = pc.if_else(
             pc.greater(available_times, event_times), available_times, event_times
         )
-        columns = [*(piece.column(k) for k in keys), event_times, visible_times]
+        columns = [*(batch.column(k) for k in keys), event_times, visible_times]
         events = pa.table(columns, [*keys, _EVENT_TIME, _KNOWN_AT]).drop_null()
         events = events.filter(pc.less_equal(events.column(_KNOWN_AT).cast(pa.int64()), now))
-        candidates = events.append_column(_PRIORITY, pa.array(random.random(events.num_rows)))
+        candidates = events.append_column(_PRIORITY, pa.array(rng.random(events.num_rows)))
         sample = candidates if sample is None else pa.concat_tables([sample, candidates])
-        if sample.num_rows > rows:
+        if sample.num_rows > max_rows:
             priorities = sample.column(_PRIORITY).to_numpy()
-            sample = sample.take(pa.array(np.sort(np.argpartition(priorities, rows)[:rows])))
+            sample = sample.take(
+                pa.array(np.sort(np.argpartition(priorities, max_rows)[:max_rows]))
+            )
     assert sample is not None
     return sample.drop_columns([_PRIORITY])
 
@@ -191,51 +197,51 @@ def _read_batches(
 ) -> Iterator[pa.Table]:
     """Reads event keys and timestamps for a time range in batches."""
     source, (start, end) = view.source, time_range
-    images = [source.before_image] if source.before_image else []
-    times = [source.event_time, source.available_at]
-    columns = list(dict.fromkeys([*view.entity.keys, *times, *images]))
-    where = [] if start is None else [Condition(source.event_time, ">=", start)]
-    where += [] if end is None else [Condition(source.event_time, "<", end)]
-    return events_of(source, lake).pieces(snapshot, columns, where)
+    flag_columns = [source.before_image] if source.before_image else []
+    time_columns = [source.event_time, source.available_at]
+    columns = list(dict.fromkeys([*view.entity.keys, *time_columns, *flag_columns]))
+    conditions = [] if start is None else [Condition(source.event_time, ">=", start)]
+    conditions += [] if end is None else [Condition(source.event_time, "<", end)]
+    return events_of(source, lake).pieces(snapshot, columns, conditions)
 
 
 def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     """Computes summary statistics for a feature's values."""
-    dtype, non_null = from_arrow(values.type), values.drop_null()
+    dtype, valid_values = from_arrow(values.type), values.drop_null()
     if dtype in _NUMERIC_TYPES:
-        details = _numeric_statistics(non_null)
+        details = _numeric_statistics(valid_values)
     elif dtype in ("str", "bool"):
-        value_counts = pc.value_counts(non_null.combine_chunks())
+        value_counts = pc.value_counts(valid_values.combine_chunks())
         pairs = [(pair["values"], pair["counts"]) for pair in value_counts.to_pylist()]
         pairs.sort(key=lambda pair: (-pair[1], pair[0]))
         details = {"distinct": len(pairs), "frequent": pairs[:MAX_FREQUENT_VALUES]}
     else:
-        lengths = np.diff(non_null.combine_chunks().offsets)
-        items = (int(lengths.min()), int(lengths.max())) if lengths.size else None
-        details = {"items": items}
-    missing = len(values) - len(non_null)
-    return FeatureStatistics(feature, dtype, rows=len(values), missing=missing, **details)
+        lengths = np.diff(valid_values.combine_chunks().offsets)
+        length_range = (int(lengths.min()), int(lengths.max())) if lengths.size else None
+        details = {"items": length_range}
+    null_count = len(values) - len(valid_values)
+    return FeatureStatistics(feature, dtype, rows=len(values), missing=null_count, **details)
 
 
-def _numeric_statistics(non_null: pa.ChunkedArray) -> dict[str, Any]:
-    numbers = non_null.cast(pa.int64()) if pa.types.is_timestamp(non_null.type) else non_null
-    exact = numbers.to_numpy()  # converting to float could merge distinct long ids
-    array: npt.NDArray[np.float64] = np.asarray(exact, dtype=np.float64)
+def _numeric_statistics(values: pa.ChunkedArray) -> dict[str, Any]:
+    numbers = values.cast(pa.int64()) if pa.types.is_timestamp(values.type) else values
+    exact_values = numbers.to_numpy()  # converting to float could merge distinct long ids
+    array: npt.NDArray[np.float64] = np.asarray(exact_values, dtype=np.float64)
     is_number = ~np.isnan(array)
-    nan, distinct = int((~is_number).sum()), len(np.unique(exact[is_number]))
-    finite = array[np.isfinite(array)]
-    if not finite.size:
-        return {"nan": nan, "distinct": distinct}
-    quantiles = np.quantile(finite, QUANTILES, method="nearest")
+    nan_count, distinct_count = int((~is_number).sum()), len(np.unique(exact_values[is_number]))
+    finite_values = array[np.isfinite(array)]
+    if not finite_values.size:
+        return {"nan": nan_count, "distinct": distinct_count}
+    quantiles = np.quantile(finite_values, QUANTILES, method="nearest")
     low, high = quantiles[0], quantiles[-1]
     edges = np.linspace(low, high, BINS + 1 if low < high else 2)
-    counts, _ = np.histogram(np.clip(finite, low, high), edges)
+    counts, _ = np.histogram(np.clip(finite_values, low, high), edges)
     return {
-        "nan": nan,
-        "distinct": distinct,
-        "minimum": float(finite.min()),
-        "maximum": float(finite.max()),
-        "mean": float(finite.mean()),
+        "nan": nan_count,
+        "distinct": distinct_count,
+        "minimum": float(finite_values.min()),
+        "maximum": float(finite_values.max()),
+        "mean": float(finite_values.mean()),
         "quantiles": {str(q): float(v) for q, v in zip(QUANTILES, quantiles, strict=True)},
         "edges": edges.tolist(),
         "counts": counts.tolist(),

@@ -50,10 +50,10 @@ class WrappedError(TondoError):
         self.what, self.hint, self.args = what, hint, (what, hint)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        wrapper_class, *others = type(self).__bases__
-        if not others:
+        wrapper_class, *other_bases = type(self).__bases__
+        if not other_bases:
             return type(self), (self.what, self.hint)
-        return _create_wrapper, (wrapper_class, others[0], self.what, self.hint)
+        return _create_wrapper, (wrapper_class, other_bases[0], self.what, self.hint)
 
 
 class Unexpected(WrappedError):
@@ -70,24 +70,24 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     kind: type[WrappedError] = WrappedError
     if isinstance(error, OSError):
         prefix = f"{error.filename}: " if error.filename else ""
-        what = f"{prefix}{error.strerror or error}"
-        what = what or summary_of(error)
+        message = f"{prefix}{error.strerror or error}"
+        message = message or summary_of(error)
         hint = next(hint for base, hint in _OS_HINTS if isinstance(error, base))
     elif isinstance(error, MemoryError):
-        what = f"not enough memory: {error}".removesuffix(": ")
+        message = f"not enough memory: {error}".removesuffix(": ")
         hint = "Process fewer rows at a time, or use a machine with more memory."
     elif isinstance(error, OverflowError) and "date value out of range" in str(error):
-        what = "a timestamp is outside the years 1 to 9999"
+        message = "a timestamp is outside the years 1 to 9999"
         hint = "Check for numeric timestamps in the wrong unit, or durations added to 9999-12-31."
     elif hint := install_hint(error):
-        what = str(error).strip().splitlines()[-1]
+        message = str(error).strip().splitlines()[-1]
     elif explanation:
-        what, hint = explanation
+        message, hint = explanation
     else:
-        kind, what = Unexpected, f"unexpected error: {summary_of(error)}"
+        kind, message = Unexpected, f"unexpected error: {summary_of(error)}"
         hint = "This is probably a bug in Tondo. Please report it with the traceback."
-    result = _create_wrapper(kind, type(error), what, hint)
-    result.__dict__.update({**error.__dict__, "what": what, "hint": hint})
+    result = _create_wrapper(kind, type(error), message, hint)
+    result.__dict__.update({**error.__dict__, "what": message, "hint": hint})
     for name in (n for base, names in _FIELDS.items() if isinstance(error, base) for n in names):
         if (value := getattr(error, name, None)) is not None:
             setattr(result, name, value)
@@ -95,19 +95,23 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     return result
 
 
-def _create_wrapper(kind: type[WrappedError], original: type, what: str, hint: str) -> WrappedError:
-    for base in original.__mro__:
+def _create_wrapper(
+    wrapper_class: type[WrappedError], original_class: type, message: str, hint: str
+) -> WrappedError:
+    for base in original_class.__mro__:
         # Some classes that are written in C or Rust allow no subclasses: take the nearest base.
         with suppress(Exception):
-            if issubclass(base, Exception) and not issubclass(kind, base):
-                return _combined_class(cast(Any, kind), cast(Any, base))(what, hint)
-    return kind(what, hint)
+            if issubclass(base, Exception) and not issubclass(wrapper_class, base):
+                return _combined_class(cast(Any, wrapper_class), cast(Any, base))(message, hint)
+    return wrapper_class(message, hint)
 
 
 @cache
-def _combined_class(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
-    name = f"{kind.__name__.removesuffix('Error')}{original.__name__}"
-    return type(name, (kind, original), {"__module__": __name__})
+def _combined_class(
+    wrapper_class: type[WrappedError], original_class: type[Exception]
+) -> type[WrappedError]:
+    name = f"{wrapper_class.__name__.removesuffix('Error')}{original_class.__name__}"
+    return type(name, (wrapper_class, original_class), {"__module__": __name__})
 
 
 def summary_of(error: BaseException) -> str:

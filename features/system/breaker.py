@@ -18,9 +18,9 @@ _BAD_CALL_THRESHOLD = 16
 _TOO_SLOW = Unavailable("several calls took too long", "Check whether the server is overloaded.")
 
 
-def run_in_thread(work: Work) -> None:
+def run_in_thread(function: Work) -> None:
     """Runs a function in a new daemon thread."""
-    threading.Thread(target=work, daemon=True).start()
+    threading.Thread(target=function, daemon=True).start()
 
 
 def is_unavailable(error: BaseException) -> bool:

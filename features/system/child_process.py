@@ -33,10 +33,10 @@ async def end_with_parent(child: Process) -> None:
     """
     import asyncio
 
-    guard = await asyncio.create_subprocess_exec(
+    watchdog = await asyncio.create_subprocess_exec(
         "/bin/sh", "-c", f"read _; kill -9 {child.pid}", stdin=asyncio.subprocess.PIPE
     )
     await child.wait()
     with suppress(ProcessLookupError):
-        guard.kill()  # before another process gets the child's id
-    await guard.wait()
+        watchdog.kill()  # before another process gets the child's id
+    await watchdog.wait()

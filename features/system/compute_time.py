@@ -60,14 +60,14 @@ class ComputeMeter:
 
 
 def with_compute_time(
-    work: Callable[Arguments, Result], gpus: float = 0
+    function: Callable[Arguments, Result], gpus: float = 0
 ) -> Callable[Arguments, tuple[Result, ComputeTime]]:
     """Wraps a function to also return its compute time, assuming ``gpus`` reserved GPUs."""
 
-    @wraps(work)
-    def run(*args: Arguments.args, **kwargs: Arguments.kwargs) -> tuple[Result, ComputeTime]:
+    @wraps(function)
+    def wrapper(*args: Arguments.args, **kwargs: Arguments.kwargs) -> tuple[Result, ComputeTime]:
         meter = ComputeMeter(gpus)
-        result = work(*args, **kwargs)
+        result = function(*args, **kwargs)
         return result, meter.elapsed()
 
-    return run
+    return wrapper

@@ -11,42 +11,42 @@ from tondo.features.errors import BadInput, Unavailable
 
 
 @contextmanager
-def storage(path: Path, what: str = "event log") -> Iterator[None]:
+def storage(path: Path, description: str = "event log") -> Iterator[None]:
     """Re-raises any OSError in the block as Unavailable."""
     try:
         yield
     except OSError as error:
         raise Unavailable(
-            f"the {what} at {path} cannot be accessed: {error.strerror or error}",
+            f"the {description} at {path} cannot be accessed: {error.strerror or error}",
             "Check that the disk is not full and that the files are readable and writable.",
         ) from error
 
 
 @contextmanager
 def atomic_write(
-    path: Path, temporary: Path | None = None, *, sync: bool = False, overwrite: bool = True
+    path: Path, temp_path: Path | None = None, *, sync: bool = False, overwrite: bool = True
 ) -> Iterator[Path]:
     """Yields a temporary path that is renamed to ``path`` on success and deleted on failure.
 
-    ``temporary`` defaults to ``path`` with the suffix ``.part``, so the next write reuses what a
+    ``temp_path`` defaults to ``path`` with the suffix ``.part``, so the next write reuses what a
     crash left behind. Concurrent writers must each pass a ``unique_temporary``.
     ``sync`` flushes the content to disk first; call ``sync_folder`` to make the name durable too.
     Without ``overwrite``, the first writer wins and later content is discarded.
     """
-    temporary = temporary or path.with_suffix(".part")
+    temp_path = temp_path or path.with_suffix(".part")
     try:
-        yield temporary
+        yield temp_path
         if sync:
-            _sync(temporary, os.O_RDONLY)
+            _sync(temp_path, os.O_RDONLY)
         if overwrite:
-            temporary.replace(path)
+            temp_path.replace(path)
         else:
             with suppress(FileExistsError):
-                os.link(temporary, path)
-            temporary.unlink()
+                os.link(temp_path, path)
+            temp_path.unlink()
     except BaseException:
         with suppress(OSError):  # must not hide the original error
-            temporary.unlink()
+            temp_path.unlink()
         raise
 
 
@@ -57,8 +57,8 @@ def unique_temporary(path: Path) -> Path:
 
 def write_file(path: Path, data: bytes | bytearray) -> None:
     """Writes a file atomically and durably. A crash may leave a ``.part`` file behind."""
-    with atomic_write(path, sync=True) as temporary:
-        temporary.write_bytes(data)
+    with atomic_write(path, sync=True) as temp_path:
+        temp_path.write_bytes(data)
     sync_folder(path.parent)
 
 
@@ -70,8 +70,10 @@ def read_or_create(path: Path, text: str) -> str:
     with storage(path.parent):
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists():
-            with atomic_write(path, unique_temporary(path), sync=True, overwrite=False) as part:
-                part.write_bytes(text.encode())
+            with atomic_write(
+                path, unique_temporary(path), sync=True, overwrite=False
+            ) as temp_path:
+                temp_path.write_bytes(text.encode())
         return path.read_text()
 
 

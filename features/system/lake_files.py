@@ -33,8 +33,8 @@ def file_system(location: str) -> tuple[FileSystem, str]:
     if not is_url or scheme == "file":
         return _DISK, location.removeprefix(_LOCAL)
     bucket, _, path = address.partition("/")
-    files, root = _open_bucket(scheme, bucket)
-    return files, f"{root}/{path}"
+    filesystem, root = _open_bucket(scheme, bucket)
+    return filesystem, f"{root}/{path}"
 
 
 def is_local(location: str) -> bool:
@@ -56,13 +56,13 @@ def prefetch_map(
 ) -> Iterator[_Result]:
     """Maps a function over items in threads, in order, with a bounded number in flight."""
     with ThreadPoolExecutor(max_workers) as pool:
-        pending = deque[Future[_Result]]()
+        futures = deque[Future[_Result]]()
         for item in items:
-            if len(pending) == max_workers:
-                yield pending.popleft().result()
-            pending.append(pool.submit(function, item))
-        while pending:
-            yield pending.popleft().result()
+            if len(futures) == max_workers:
+                yield futures.popleft().result()
+            futures.append(pool.submit(function, item))
+        while futures:
+            yield futures.popleft().result()
 
 
 def sync(locations: Iterable[str]) -> None:
@@ -87,8 +87,8 @@ def _open_bucket(scheme: str, bucket: str) -> tuple[FileSystem, str]:
         connection = dict(part.partition("=")[::2] for part in parts)
         if connection.get("AccountName") == host.partition(".")[0]:
             return _connect_azure(connection), container
-    files, root = FileSystem.from_uri(f"{scheme}://{bucket}{_OPTIONS.get(scheme, '')}")
-    return files, root.rstrip("/")
+    filesystem, root = FileSystem.from_uri(f"{scheme}://{bucket}{_OPTIONS.get(scheme, '')}")
+    return filesystem, root.rstrip("/")
 
 
 def _connect_azure(connection: Mapping[str, str]) -> FileSystem:
@@ -98,12 +98,14 @@ def _connect_azure(connection: Mapping[str, str]) -> FileSystem:
     account, scheme = connection["AccountName"], connection.get("DefaultEndpointsProtocol", "https")
     domain = f"{account}.blob.{connection.get('EndpointSuffix', 'core.windows.net')}"
     address = urlsplit(connection.get("BlobEndpoint", f"{scheme}://{domain}"))
-    blobs = address.netloc.removeprefix(account)  # PyArrow puts it before a domain's first dot
+    blob_authority = address.netloc.removeprefix(
+        account
+    )  # PyArrow puts it before a domain's first dot
     return AzureFileSystem(
         account,
         account_key=connection.get("AccountKey"),
-        blob_storage_authority=blobs,
+        blob_storage_authority=blob_authority,
         blob_storage_scheme=address.scheme,
-        dfs_storage_authority=blobs.replace(".blob.", ".dfs."),
+        dfs_storage_authority=blob_authority.replace(".blob.", ".dfs."),
         dfs_storage_scheme=address.scheme,
     )

@@ -20,16 +20,16 @@ def lazy_exports(
     ``names`` maps each module to its space-separated exports. A module outside the package starts
     with a dot.
     """
-    modules = {name: module for module, exports in names.items() for name in exports.split()}
+    module_by_name = {name: module for module, exports in names.items() for name in exports.split()}
 
-    def get(name: str) -> Any:
-        if name not in modules:
+    def get_attribute(name: str) -> Any:
+        if name not in module_by_name:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        value = getattr(import_module(f".{modules[name]}", package), name)
+        value = getattr(import_module(f".{module_by_name[name]}", package), name)
         setattr(sys.modules[package], name, value)
         return value
 
-    return get, lambda: sorted({*vars(sys.modules[package]), *modules})
+    return get_attribute, lambda: sorted({*vars(sys.modules[package]), *module_by_name})
 
 
 def lazy_module(name: str) -> ModuleType:

@@ -9,12 +9,12 @@ import psutil
 
 def tree_resident_bytes(root: psutil.Process) -> int:
     """Returns the resident memory of a process tree in bytes, or 0 if the root has exited."""
-    total = 0
+    total_bytes = 0
     with suppress(psutil.Error):
         for process in (root, *root.children(recursive=True)):
             with suppress(psutil.Error):
-                total += process.memory_info().rss
-    return total
+                total_bytes += process.memory_info().rss
+    return total_bytes
 
 
 def kill_tree(root: psutil.Process) -> None:

@@ -17,5 +17,5 @@ def is_project(folder: Path) -> bool:
 def import_folders(file: Path) -> tuple[Path, Path]:
     """Returns a file's directory and its project root, which defaults to that directory."""
     markers = (*PROJECT_FILES, DEFINITIONS_FILE)
-    projects = (p for p in file.parents if any((p / name).exists() for name in markers))
-    return file.parent, next(projects, file.parent)
+    project_roots = (p for p in file.parents if any((p / name).exists() for name in markers))
+    return file.parent, next(project_roots, file.parent)

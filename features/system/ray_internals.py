@@ -78,21 +78,24 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
                 host = _LOOPBACK.get(self.cfg.frontend_host, self.cfg.frontend_host)
                 self._observer = observe(host, self.cfg.frontend_port)
                 # Serve has no option to pass a file to HAProxy, the only program that it runs here.
-                inherited = (self._observer.log_fd,)
-                spawn = partial(asyncio.create_subprocess_exec, pass_fds=inherited)
+                inherited_fds = (self._observer.log_fd,)
+                spawn = partial(asyncio.create_subprocess_exec, pass_fds=inherited_fds)
                 asyncio.create_subprocess_exec = spawn
 
         def _generate_config_file_internal(self) -> None:
             super()._generate_config_file_internal()
             path = Path(self.config_file_path)
             log_fd = None if self._observer is None else self._observer.log_fd
-            with atomic_write(path) as temporary:
-                temporary.write_text(with_rules(path.read_text(), log_fd))
+            with atomic_write(path) as temp_path:
+                temp_path.write_text(with_rules(path.read_text(), log_fd))
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)
-            for tasks, work in ((self._watching, self._watch), (self._guards, end_with_parent)):
-                tasks.add(task := asyncio.create_task(work(process)))
+            for tasks, supervise in (
+                (self._watching, self._watch),
+                (self._guards, end_with_parent),
+            ):
+                tasks.add(task := asyncio.create_task(supervise(process)))
                 task.add_done_callback(tasks.discard)
             return process
 
@@ -122,13 +125,19 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
 
         async def _restart(self) -> None:
             """Starts a new HAProxy process, which takes over from any that are still running."""
-            old = self._proc
-            haproxy.logger.warning(f"HAProxy (pid={old.pid}) has died or cannot reload: restarting")
+            old_process = self._proc
+            haproxy.logger.warning(
+                f"HAProxy (pid={old_process.pid}) has died or cannot reload: restarting"
+            )
             self._restarts.inc()
-            alive = [str(p.pid) for p in (old, *self._old_procs) if p.returncode is None]
-            started = await self._start_and_wait_for_haproxy(*(["-sf", *alive] if alive else []))
-            self._old_procs.append(old)
-            self._proc = started
+            live_pids = [
+                str(p.pid) for p in (old_process, *self._old_procs) if p.returncode is None
+            ]
+            new_process = await self._start_and_wait_for_haproxy(
+                *(["-sf", *live_pids] if live_pids else [])
+            )
+            self._old_procs.append(old_process)
+            self._proc = new_process
 
     haproxy.HAProxyApi = SupervisedHAProxy
 
@@ -141,12 +150,18 @@ def with_rules(configuration: str, log_fd: int | None = None) -> str:
     rules = _HAPROXY_RULES.read_text()
     if log_fd is not None:
         rules += f"frontend http_frontend\n    log fd@{log_fd} format raw local0\n"
-    extra = [section.partition("\n") for section in _sections(rules)]
+    extra_sections = [section.partition("\n") for section in _sections(rules)]
     parts = list[str]()
     for section in _sections(configuration):
-        header, end, lines = section.partition("\n")
-        added = "".join(rules for head, _, rules in extra if header.startswith(head))
-        parts += [header, end, *((lines, added) if header == "defaults" else (added, lines))]
+        header, newline, lines = section.partition("\n")
+        added_rules = "".join(
+            rules for header_prefix, _, rules in extra_sections if header.startswith(header_prefix)
+        )
+        parts += [
+            header,
+            newline,
+            *((lines, added_rules) if header == "defaults" else (added_rules, lines)),
+        ]
     return "".join(parts)
 
 
@@ -164,10 +179,14 @@ def listen_on_own_address() -> None:
     import ray
     from ray.serve._private import replica
 
-    bind, node = replica.add_port_to_grpc_server, ray.util.get_node_ip_address()
+    original_bind, node_ip = replica.add_port_to_grpc_server, ray.util.get_node_ip_address()
 
     def bind_to_node(server: object, address: str) -> int:
-        return int(bind(server, address.replace("[::]", f"[{node}]" if ":" in node else node)))
+        return int(
+            original_bind(
+                server, address.replace("[::]", f"[{node_ip}]" if ":" in node_ip else node_ip)
+            )
+        )
 
     replica.add_port_to_grpc_server = bind_to_node
 
@@ -229,9 +248,11 @@ def lean_trainer(ray_class: Any, at_start: Callable[[], None]) -> Any:
 
     class Trainer(ray_class):  # type: ignore[misc]
         def _create_default_callbacks(self) -> list[Any]:
-            created = super()._create_default_callbacks()
-            used = [callback for callback in created if not isinstance(callback, unused)]
-            return [*used, StartupCallback()]
+            default_callbacks = super()._create_default_callbacks()
+            required_callbacks = [
+                callback for callback in default_callbacks if not isinstance(callback, unused)
+            ]
+            return [*required_callbacks, StartupCallback()]
 
     return Trainer
 
@@ -246,7 +267,7 @@ def matches_selector(node: Mapping[str, Any], selector: Mapping[str, str]) -> bo
     return bool(node_labels_match_selector(node["Labels"], dict(selector)))
 
 
-def is_draining(node: str) -> bool:
+def is_draining(node_id: str) -> bool:
     """Whether a node is being drained before removal.
 
     ``ray.train.get_preemption_info`` needs an extra process per training run, which takes seconds
@@ -254,7 +275,7 @@ def is_draining(node: str) -> bool:
     """
     import ray
 
-    return node in ray._private.state.state.get_draining_nodes()
+    return node_id in ray._private.state.state.get_draining_nodes()
 
 
 @dataclass(frozen=True, slots=True)
@@ -342,25 +363,25 @@ def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, s
     return ClusterInfo(url, metadata=dict(metadata or {}), headers=dict(headers))
 
 
-def job_client(dashboard: str) -> Any:
+def job_client(dashboard_url: str) -> Any:
     """Connects a Ray job client to a dashboard. Raises OSError or RuntimeError on failure."""
     from ray.job_submission import JobSubmissionClient
 
-    client = _pinned_client(JobSubmissionClient, dashboard)
+    client = _pinned_client(JobSubmissionClient, dashboard_url)
     client._check_connection_and_version(min_version="2.0")
     return client
 
 
-def list_actors(dashboard: str, limit: int) -> list[Any]:
+def list_actors(dashboard_url: str, limit: int) -> list[Any]:
     """Lists actor states from this dashboard, ignoring Ray's address environment variables."""
     from ray.util.state.api import StateApiClient
     from ray.util.state.common import ListApiOptions, StateResource
 
-    client, options = _pinned_client(StateApiClient, dashboard), ListApiOptions(limit=limit)
+    client, options = _pinned_client(StateApiClient, dashboard_url), ListApiOptions(limit=limit)
     return list(client.list(StateResource.ACTORS, options, raise_on_missing_output=False))
 
 
-def _pinned_client(kind: type, dashboard: str) -> Any:
+def _pinned_client(client_class: type, dashboard_url: str) -> Any:
     """Creates a Ray client that is pinned to a dashboard address.
 
     Bypasses the constructor, which prefers ``RAY_API_SERVER_ADDRESS`` and ``RAY_ADDRESS``. Changing
@@ -368,8 +389,8 @@ def _pinned_client(kind: type, dashboard: str) -> Any:
     """
     from ray.dashboard.modules.dashboard_sdk import SubmissionClient
 
-    client: Any = object.__new__(kind)
-    SubmissionClient.__init__(client, dashboard)
+    client: Any = object.__new__(client_class)
+    SubmissionClient.__init__(client, dashboard_url)
     return client
 
 

@@ -64,9 +64,9 @@ def is_unknown_command(error: redis.ResponseError) -> bool:
     return str(error).lower().startswith(("unknown command", "unknown subcommand"))
 
 
-def _run_job(client: redis.Redis, job: str, status: str, start: Any) -> None:
+def _run_job(client: redis.Redis, job: str, status: str, start_job: Any) -> None:
     _wait(client, job)  # a job that is already running may still write what was deleted
-    start()
+    start_job()
     result = _wait(client, job)[status]
     if result != "ok":
         raise Unavailable(f"Redis could not rewrite its files: {status} is {result}", _HINT)
@@ -74,9 +74,9 @@ def _run_job(client: redis.Redis, job: str, status: str, start: Any) -> None:
 
 def _wait(client: redis.Redis, job: str) -> dict[str, Any]:
     """Waits for a background job to finish and returns the ``INFO persistence`` fields."""
-    pause = threading.Event()
+    sleep_event = threading.Event()
     while True:
-        jobs: dict[str, Any] = client.info("persistence")
-        if not (jobs[f"{job}_in_progress"] or jobs.get(f"{job}_scheduled")):
-            return jobs
-        pause.wait(_POLL_INTERVAL_S)
+        persistence_info: dict[str, Any] = client.info("persistence")
+        if not (persistence_info[f"{job}_in_progress"] or persistence_info.get(f"{job}_scheduled")):
+            return persistence_info
+        sleep_event.wait(_POLL_INTERVAL_S)

@@ -124,37 +124,37 @@ class Storage:
 
 
 @contextmanager
-def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
+def new_file(filesystem: FileSystem, path: str) -> Iterator[NativeFile]:
     """Opens a new file for writing. Raises OSError on exit unless it was stored completely."""
-    out = files.open_output_stream(path)
+    stream = filesystem.open_output_stream(path)
     try:
-        yield out
-        size = out.tell()
+        yield stream
+        size = stream.tell()
     except BaseException as error:
-        if isinstance(error, ValueError) and out.closed:
+        if isinstance(error, ValueError) and stream.closed:
             # This is the GCS client's only indication that the server aborted the upload.
             raise OSError(f"incomplete upload to {path}") from error
         # PyArrow cannot abort an upload, and completes it when the stream is garbage collected.
         with suppress(OSError, ArrowException):
-            out.close()
-            files.delete_file(path)
+            stream.close()
+            filesystem.delete_file(path)
         raise
-    out.close()
-    stored_size = files.get_file_info(path).size
+    stream.close()
+    stored_size = filesystem.get_file_info(path).size
     if stored_size != size:
         raise OSError(f"size mismatch for {path}: expected {size} bytes, got {stored_size or 0}")
 
 
-def replace_object(files: FileSystem, path: str, data: bytes) -> None:
+def replace_object(filesystem: FileSystem, path: str, data: bytes) -> None:
     """Replaces an object through a temporary copy, so a failure leaves the old content intact."""
-    part = f"{path}.{secrets.token_hex(8)}.part"
-    with new_file(files, part) as out:
-        out.write(data)
+    temp_path = f"{path}.{secrets.token_hex(8)}.part"
+    with new_file(filesystem, temp_path) as stream:
+        stream.write(data)
     try:
-        files.copy_file(part, path)
+        filesystem.copy_file(temp_path, path)
     finally:
         with suppress(OSError):
-            files.delete_file(part)
+            filesystem.delete_file(temp_path)
 
 
 def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: str) -> None:
@@ -169,21 +169,24 @@ def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: 
         [info] if info.is_file else source_fs.get_file_info(FileSelector(source, recursive=True))
     )
 
-    def copy_one(file: FileInfo) -> None:
-        copy = f"{target}{file.path.removeprefix(info.path)}"
+    def copy_file(file: FileInfo) -> None:
+        target_path = f"{target}{file.path.removeprefix(info.path)}"
         if isinstance(target_fs, LocalFileSystem):
-            target_fs.create_dir(copy.rpartition("/")[0])
-        with source_fs.open_input_stream(file.path) as content, new_file(target_fs, copy) as out:
-            while chunk := content.read(_CHUNK_BYTES):
-                out.write(chunk)
-            if out.tell() != file.size:
+            target_fs.create_dir(target_path.rpartition("/")[0])
+        with (
+            source_fs.open_input_stream(file.path) as reader,
+            new_file(target_fs, target_path) as sink,
+        ):
+            while chunk := reader.read(_CHUNK_BYTES):
+                sink.write(chunk)
+            if sink.tell() != file.size:
                 raise OSError(
-                    f"size mismatch for {file.path}: expected {file.size} bytes, got {out.tell()}"
+                    f"size mismatch for {file.path}: expected {file.size} bytes, got {sink.tell()}"
                 )
 
     with ThreadPoolExecutor(_MAX_CONCURRENT_COPIES) as pool:
-        copies = (partial(copy_one, file) for file in files if file.is_file)
-        list(pool.map(_retry, copies))
+        copy_tasks = (partial(copy_file, file) for file in files if file.is_file)
+        list(pool.map(_retry, copy_tasks))
 
 
 def _retry(read: Callable[[], _Result]) -> _Result:
@@ -212,9 +215,9 @@ def open_storage(url: str) -> Storage:
     Credentials, region and endpoint come from the provider's standard configuration.
     """
     try:
-        files, root = file_system(url)
+        filesystem, root = file_system(url)
     except (OSError, ValueError) as error:
         raise Unavailable(
             f"{url} cannot be opened: {error}", "Check storage.url, or the address that you passed."
         ) from error
-    return Storage(files, root.rstrip("/"))
+    return Storage(filesystem, root.rstrip("/"))

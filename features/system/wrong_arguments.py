@@ -33,20 +33,23 @@ _TYPES: Mapping[str, tuple[Any, str]] = {
 
 
 def diagnose_wrong_argument(
-    function: Callable[..., Any], positional: Sequence[Any], keywords: Mapping[str, Any]
+    function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> tuple[str, str] | None:
     """Returns a (message, hint) pair for the first argument of the wrong type, or None."""
     try:
         signature = inspect.signature(function)
-        arguments = signature.bind(*positional, **keywords).arguments
+        arguments = signature.bind(*args, **kwargs).arguments
     except (TypeError, ValueError):
         return None
     for name, argument in arguments.items():
         parameter = signature.parameters[name]
         for label, value in _expand_argument(parameter, argument):
-            if expected := _describe_expected_type(value, str(parameter.annotation)):
-                actual = f"{reprlib.repr(value)} ({type(value).__name__})"
-                return f"{function.__name__}(): {label} cannot be {actual}", f"Pass {expected}."
+            if expected_type := _describe_expected_type(value, str(parameter.annotation)):
+                actual_value = f"{reprlib.repr(value)} ({type(value).__name__})"
+                return (
+                    f"{function.__name__}(): {label} cannot be {actual_value}",
+                    f"Pass {expected_type}.",
+                )
     return None
 
 

@@ -95,12 +95,12 @@ def check_pandas_timedelta(value: Any) -> None:
     """Raises DefinitionError for ``pd.Timedelta(days(7))``, which pandas reads as nanoseconds."""
     if not isinstance(value, timedelta) or getattr(value, "unit", "") != "ns":
         return
-    length = abs(int(as_duration(value)))
-    if is_round_in_another_unit(length) and _is_round_duration(length * 1_000):
-        call = _format_as_call(length * 1_000)
+    duration_us = abs(int(as_duration(value)))
+    if is_round_in_another_unit(duration_us) and _is_round_duration(duration_us * 1_000):
+        call = _format_as_call(duration_us * 1_000)
         raise DefinitionError(
             f"{value!r} looks like pd.Timedelta({call}), which pandas reads as nanoseconds",
-            f"Use {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
+            f"Use {call} without pandas, or milliseconds({duration_us // MILLISECOND}) if the "
             "shorter duration is intended.",
         )
 
@@ -120,23 +120,27 @@ def duration_hint(number: int, *, as_text: bool = False) -> str:
     return f"Add a unit with seconds({number}), milliseconds(), minutes(), hours() or days()."
 
 
-def is_round_in_another_unit(length: int) -> bool:
+def is_round_in_another_unit(duration_us: int) -> bool:
     """Detects a duration that was probably specified in milliseconds or seconds instead of µs.
 
     Such a number is irregular in µs, but equals whole hours or days in the other unit.
     """
-    step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
-    return length % step != 0 and any(_is_round_duration(length * n) for n in (MILLISECOND, SECOND))
+    step = 15 * SECOND if duration_us < 30 * MINUTE else 5 * MINUTE
+    return duration_us % step != 0 and any(
+        _is_round_duration(duration_us * n) for n in (MILLISECOND, SECOND)
+    )
 
 
-def _is_round_duration(length: int) -> bool:
+def _is_round_duration(duration_us: int) -> bool:
     """Whether a duration in µs is whole hours (up to 72), days (up to 731) or years (up to 30)."""
     limits = ((HOUR, 72), (DAY, 731), (365 * DAY, 30))
-    return any(length % unit == 0 and 0 < length <= limit * unit for unit, limit in limits)
+    return any(
+        duration_us % unit == 0 and 0 < duration_us <= limit * unit for unit, limit in limits
+    )
 
 
-def _format_as_call(length: int) -> str:
-    return f"hours({length // HOUR})" if length % DAY else f"days({length // DAY})"
+def _format_as_call(duration_us: int) -> str:
+    return f"hours({duration_us // HOUR})" if duration_us % DAY else f"days({duration_us // DAY})"
 
 
 def lacks_unit(number: int) -> bool:
@@ -153,18 +157,18 @@ def lacks_unit(number: int) -> bool:
     return is_hours or number % 86_400 == 0 or number % 3_600_000 == 0
 
 
-def check_strings(context: str, **texts: Any) -> None:
+def check_strings(context: str, **arguments: Any) -> None:
     """Raises DefinitionError if any keyword argument is not a string."""
-    for name, text in texts.items():
+    for name, text in arguments.items():
         check_type(context, name, text, str)
 
 
-def check_type(context: str, name: str, value: Any, kind: Any) -> None:
-    """Raises DefinitionError unless ``value`` is an instance of ``kind``."""
-    if not isinstance(value, kind):
+def check_type(context: str, name: str, value: Any, types: Any) -> None:
+    """Raises DefinitionError unless ``value`` is an instance of ``types``."""
+    if not isinstance(value, types):
         raise DefinitionError(
             f"{context}: {name}={value!r} has invalid type {type(value).__name__}",
-            f"Use a {' or '.join(k.__name__ for k in getattr(kind, '__args__', (kind,)))}.",
+            f"Use a {' or '.join(k.__name__ for k in getattr(types, '__args__', (types,)))}.",
         )
 
 

@@ -69,29 +69,31 @@ def to_arrow(dtype: DType) -> pa.DataType:
     """Converts a logical type to its Arrow type."""
     if dtype in SCALARS:
         return SCALARS[dtype]
-    element = to_arrow(element_of(dtype))
-    return pa.map_(pa.string(), element) if dtype.startswith("map<") else pa.list_(element)
+    element_type = to_arrow(element_of(dtype))
+    return (
+        pa.map_(pa.string(), element_type) if dtype.startswith("map<") else pa.list_(element_type)
+    )
 
 
-def from_arrow(arrow: pa.DataType) -> DType:
+def from_arrow(arrow_type: pa.DataType) -> DType:
     """Converts an Arrow type to a logical type.
 
     Raises BadInput for a timestamp without a time zone and for unsupported types.
     """
-    if pa.types.is_timestamp(arrow):
-        return _timestamp_dtype(arrow)
+    if pa.types.is_timestamp(arrow_type):
+        return _timestamp_dtype(arrow_type)
     for accepts, dtype in _ARROW_DTYPES:
-        if accepts(arrow):
+        if accepts(arrow_type):
             return dtype
-    if pa.types.is_list(arrow) or pa.types.is_large_list(arrow):
-        return f"list<{from_arrow(arrow.value_type)}>"
-    if pa.types.is_map(arrow):
-        return f"map<str,{from_arrow(arrow.item_type)}>"
-    raise BadInput(f"unsupported Arrow type {arrow}", "Cast the column to a supported type.")
+    if pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
+        return f"list<{from_arrow(arrow_type.value_type)}>"
+    if pa.types.is_map(arrow_type):
+        return f"map<str,{from_arrow(arrow_type.item_type)}>"
+    raise BadInput(f"unsupported Arrow type {arrow_type}", "Cast the column to a supported type.")
 
 
-def _timestamp_dtype(arrow: pa.TimestampType) -> DType:
-    if arrow.tz is None:
+def _timestamp_dtype(arrow_type: pa.TimestampType) -> DType:
+    if arrow_type.tz is None:
         raise BadInput(
             "timestamps must include a time zone",
             "Convert the column to a timezone-aware UTC timestamp.",
@@ -132,12 +134,12 @@ def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:
 def _floor_to_micros(array: pa.Array) -> pa.Array:
     nanoseconds = array.cast(pa.int64())
     microseconds = np.floor_divide(nanoseconds.fill_null(0).to_numpy(zero_copy_only=False), 1_000)
-    nulls = nanoseconds.is_null().to_numpy(zero_copy_only=False)
-    return pa.array(microseconds, mask=nulls).cast(SCALARS["time"])
+    null_mask = nanoseconds.is_null().to_numpy(zero_copy_only=False)
+    return pa.array(microseconds, mask=null_mask).cast(SCALARS["time"])
 
 
-def _is_string_dictionary(arrow: pa.DataType) -> bool:
-    return pa.types.is_dictionary(arrow) and from_arrow(arrow.value_type) == "str"
+def _is_string_dictionary(arrow_type: pa.DataType) -> bool:
+    return pa.types.is_dictionary(arrow_type) and from_arrow(arrow_type.value_type) == "str"
 
 
 _ARROW_DTYPES = (

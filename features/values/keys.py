@@ -34,11 +34,11 @@ def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | No
         return lambda row: key_bytes([row[name] for name in names])
     (column,) = names
 
-    def read(row: Mapping[str, Any]) -> bytes | None:
+    def read_key(row: Mapping[str, Any]) -> bytes | None:
         value = row[column]
         return None if value is None else _encode_part(value)
 
-    return read
+    return read_key
 
 
 def _encode_part(value: Any) -> bytes:

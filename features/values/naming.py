@@ -20,8 +20,8 @@ def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
     matches = difflib.get_close_matches(name, names, n=3)
     if matches:
         return f"Did you mean {', '.join(matches)}?"
-    more = f" and {len(names) - 12:,} more" if len(names) > 12 else ""
-    return f"Known {kind}: {', '.join(names[:12]) or 'none'}{more}."
+    suffix = f" and {len(names) - 12:,} more" if len(names) > 12 else ""
+    return f"Known {kind}: {', '.join(names[:12]) or 'none'}{suffix}."
 
 
 def short_name(name: str) -> str:

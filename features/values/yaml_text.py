@@ -30,9 +30,9 @@ def read_yaml_text(text: str) -> Any:
     return yaml.load(text, Loader)
 
 
-def parse_unquoted(data: Any, where: Callable[[Unquoted], bool] = lambda value: True) -> Any:
-    """Replaces the unquoted scalars that ``where`` selects with their parsed values."""
-    return _map_unquoted(data, lambda value: value.meaning if where(value) else value)
+def parse_unquoted(data: Any, predicate: Callable[[Unquoted], bool] = lambda value: True) -> Any:
+    """Replaces the unquoted scalars that ``predicate`` selects with their parsed values."""
+    return _map_unquoted(data, lambda value: value.meaning if predicate(value) else value)
 
 
 def as_written(data: Any) -> Any:
@@ -120,23 +120,23 @@ class Loader(yaml.SafeLoader):
             raise _error("a key must be a name, not a list or a mapping", node)
         return str(node.value)
 
-    def _check_keys(self, node: yaml.Node, parents: set[int]) -> None:
+    def _check_keys(self, node: yaml.Node, ancestor_ids: set[int]) -> None:
         """Rejects conflicting keys. Runs before merges (``<<``), whose keys may be overridden."""
-        if id(node) in parents:
+        if id(node) in ancestor_ids:
             raise _error("an alias refers to the value that contains it", node)
         if isinstance(node, yaml.ScalarNode):
             return
         children = node.value
         if isinstance(node, yaml.MappingNode):
-            seen: dict[str, yaml.Node] = {}
+            nodes_by_key: dict[str, yaml.Node] = {}
             for key, value in node.value:
-                other = seen.setdefault(self._key(key), value)
-                if key.value != "<<" and not _nodes_equal(other, value):
-                    line = other.start_mark.line + 1
+                first_value = nodes_by_key.setdefault(self._key(key), value)
+                if key.value != "<<" and not _nodes_equal(first_value, value):
+                    line = first_value.start_mark.line + 1
                     raise _error(f"duplicate key {key.value!r} (first set on line {line})", key)
             children = [value for _, value in node.value]
         for child in children:
-            self._check_keys(child, parents | {id(node)})
+            self._check_keys(child, ancestor_ids | {id(node)})
 
 
 def _nodes_equal(node: yaml.Node, other: yaml.Node) -> bool:
@@ -144,9 +144,9 @@ def _nodes_equal(node: yaml.Node, other: yaml.Node) -> bool:
     return node is other or (are_scalars and (node.tag, node.value) == (other.tag, other.value))
 
 
-def _unquoted_scalar(text: str, meaning: bool | float | datetime) -> Unquoted:
+def _unquoted_scalar(text: str, parsed_value: bool | float | datetime) -> Unquoted:
     value = Unquoted(text)
-    value.meaning = meaning
+    value.meaning = parsed_value
     return value
 
 

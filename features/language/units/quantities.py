@@ -102,22 +102,22 @@ def quantity_of_test_value(name: str, value: object, dtype: DType) -> Quantity:
     return MICROSECONDS if says_microseconds(name) else SECONDS
 
 
-def rescale(length: Quantity, divisor: float) -> Quantity:
+def rescale(quantity: Quantity, divisor: float) -> Quantity:
     """Returns the quantity that results from dividing by a constant.
 
     A conversion factor such as 3,600 changes the unit. Other divisors, such as 2, do not.
     """
-    if length.kind is Kind.POWER:
-        return _rescale_power(length, divisor)
-    unit = length.unit * divisor
+    if quantity.kind is Kind.POWER:
+        return _rescale_power(quantity, divisor)
+    unit = quantity.unit * divisor
     for named_unit in (1, MILLISECOND, SECOND, MINUTE):
         if math.isclose(unit, named_unit):
-            return replace(length, unit=named_unit)
-    is_nanoseconds = math.isclose(unit, 1e-3) and not length.is_duration
+            return replace(quantity, unit=named_unit)
+    is_nanoseconds = math.isclose(unit, 1e-3) and not quantity.is_duration
     # An average month or year is not a whole number of hours.
-    is_calendar = 28 * DAY <= unit <= 366 * DAY
-    is_unit = is_multiple(unit, HOUR) or is_calendar or is_nanoseconds
-    return replace(length, unit=unit) if is_unit else length
+    is_calendar_unit = 28 * DAY <= unit <= 366 * DAY
+    is_known_unit = is_multiple(unit, HOUR) or is_calendar_unit or is_nanoseconds
+    return replace(quantity, unit=unit) if is_known_unit else quantity
 
 
 def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
@@ -130,8 +130,8 @@ def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
         return quantity
     if quantity.unit == 1 and math.isclose(unit, SECOND):
         return replace(quantity, unit=SECOND)
-    is_unit = math.isclose(unit, 1) or math.isclose(unit, MINUTE) or is_multiple(unit, HOUR)
-    return replace(quantity, unit=0) if is_unit else quantity
+    is_known_unit = math.isclose(unit, 1) or math.isclose(unit, MINUTE) or is_multiple(unit, HOUR)
+    return replace(quantity, unit=0) if is_known_unit else quantity
 
 
 def power_of(quantity: Quantity, exponent: float) -> Quantity:

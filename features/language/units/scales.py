@@ -47,11 +47,11 @@ _TIME = Scale(math.nan)
 class ScaleCheck:
     """Checks a converted feature for unit mismatches.
 
-    ``quantity_of`` returns the quantity of a column or feature reference.
+    ``get_quantity`` returns the quantity of a column or feature reference.
     """
 
-    def __init__(self, quantity_of: Callable[[Expr], Quantity]) -> None:
-        self._quantity_of = quantity_of
+    def __init__(self, get_quantity: Callable[[Expr], Quantity]) -> None:
+        self._quantity_of = get_quantity
         self.warnings: list[str] = []
 
     def check(self, feature: Aggregation | Expr) -> Scale | None:
@@ -96,8 +96,8 @@ class ScaleCheck:
         quantity = self._quantity_of(expr)
         if quantity.kind is Kind.TIME:
             return _TIME
-        is_stored = isinstance(expr, Col) and "__" not in expr.name
-        return _scale_of_name(expr.names()[0]) if is_stored else quantity.scale
+        is_source_column = isinstance(expr, Col) and "__" not in expr.name
+        return _scale_of_name(expr.names()[0]) if is_source_column else quantity.scale
 
     def _visit_cast(self, scale: Scale | None, target: str) -> Scale | None:
         if target == "time":
@@ -179,16 +179,16 @@ class ScaleCheck:
         known_scales = [scale for scale in scales if scale is not None]
         if not known_scales:
             return None
-        first = known_scales[0]
+        first_scale = known_scales[0]
         for arg, scale in zip(args, scales, strict=True):
             if scale is None:
-                self._check_operand(op, first, arg)
+                self._check_operand(op, first_scale, arg)
             else:
-                self._check_pair(first, scale)
-        if not all(math.isclose(scale.unit, first.unit) for scale in known_scales):
+                self._check_pair(first_scale, scale)
+        if not all(math.isclose(scale.unit, first_scale.unit) for scale in known_scales):
             return None
-        is_length = op == "mod" or (op == "sub" and constant_value(args[1]) is None)
-        return replace(first, is_epoch=first.is_epoch and not is_length)
+        is_duration = op == "mod" or (op == "sub" and constant_value(args[1]) is None)
+        return replace(first_scale, is_epoch=first_scale.is_epoch and not is_duration)
 
     def _check_pair(self, first: Scale, second: Scale) -> None:
         if not math.isclose(first.unit, second.unit):
@@ -234,7 +234,7 @@ class ScaleCheck:
 
 def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
     """Guesses a constant's intended unit if it is implausible in the scale's unit."""
-    name, length = unit_name(scale.unit), number * scale.unit
+    name, duration_us = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
     if scale.is_epoch and op in _COMPARISONS:
@@ -242,12 +242,12 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
         units = (unit for unit in (1e-3, 1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _units_differ(unit, scale.unit)), None)
     if scale.unit > 2 * MINUTE:
-        smaller = (1, MILLISECOND, SECOND)
-        return next((unit for unit in smaller if is_multiple(number * unit, DAY)), None)
+        smaller_units = (1, MILLISECOND, SECOND)
+        return next((unit for unit in smaller_units if is_multiple(number * unit, DAY)), None)
     is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
     if name == "seconds":
         return MILLISECOND if is_millis and op in _COMPARISONS else None
-    if name == "minutes" or is_multiple(length, 5 * SECOND):
+    if name == "minutes" or is_multiple(duration_us, 5 * SECOND):
         return None
     if name == "microseconds" and (is_millis or is_multiple(number, 86_400_000)):
         return MILLISECOND
@@ -256,9 +256,9 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
     if is_multiple(number, 86_400):
         return SECOND
     # Stored latencies can be a few µs, but the times of events are rarely that close.
-    is_odd = number % 1_000 and (is_multiple(number, 60) or 1 < number < 1_000)
-    is_seconds = is_multiple(number, 3_600) and not is_multiple(length, SECOND / 10)
-    is_seconds = is_seconds or bool(is_odd and name == "microseconds") or number == 3_600
+    is_unusual_number = number % 1_000 and (is_multiple(number, 60) or 1 < number < 1_000)
+    is_seconds = is_multiple(number, 3_600) and not is_multiple(duration_us, SECOND / 10)
+    is_seconds = is_seconds or bool(is_unusual_number and name == "microseconds") or number == 3_600
     return SECOND if is_seconds and not scale.column else None
 
 
@@ -276,9 +276,9 @@ def _scale_of_name(column: str) -> Scale | None:
     return Scale(unit, base=unit, column=column) if unit else None
 
 
-def _units_differ(unit: float, other: float) -> bool:
+def _units_differ(unit: float, other_unit: float) -> bool:
     """Checks whether two units are different named units, such as hours and days."""
-    return len({unit_name(unit), unit_name(other)} - {""}) == 2
+    return len({unit_name(unit), unit_name(other_unit)} - {""}) == 2
 
 
 def _describe_scale(scale: Scale) -> str:
@@ -287,5 +287,5 @@ def _describe_scale(scale: Scale) -> str:
 
 
 def _format_factor(ratio: float) -> str:
-    sign, number = ("*", ratio) if ratio >= 1 else ("/", 1 / ratio)
-    return f"{sign} {round(number) if is_multiple(number, 1) else number:_}"
+    symbol, number = ("*", ratio) if ratio >= 1 else ("/", 1 / ratio)
+    return f"{symbol} {round(number) if is_multiple(number, 1) else number:_}"

@@ -31,23 +31,23 @@ def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
         return terms, TIME  # type checking rejects times that are mixed with numbers
     if Kind.PENDING in kinds:
         return terms, PENDING
-    lengths = [term.quantity for term in terms if term.quantity.has_unit]
-    units, powers = {q.unit for q in lengths}, {q.power for q in lengths}
+    durations = [term.quantity for term in terms if term.quantity.has_unit]
+    units, powers = {q.unit for q in durations}, {q.power for q in durations}
     if any(unit >= SECOND for unit in units) and any(is_rate_constant(t.expr) for t in terms):
         raise DefinitionError(
             "a constant cannot be a number divided by a duration or a product of durations",
             RATE_HINT,
         )
-    if any(length.needs_unit for length in lengths):
+    if any(duration.needs_unit for duration in durations):
         has_plain_number = not kinds <= {Kind.LENGTH, Kind.POWER}
         if has_plain_number and units == {MILLISECOND}:
             return terms, UNKNOWN  # days(7) / 1000 names the other side's unit
         if len(powers) > 1:
             raise unit_mismatch(terms)
         if len(units) == 1 and not has_plain_number:
-            return terms, replace(lengths[0], is_duration=True)
+            return terms, replace(durations[0], is_duration=True)
         # hours(1) / 1000 may be 3.6 seconds in microseconds.
-        if all(length.unit == 1 or length.needs_unit for length in lengths):
+        if all(duration.unit == 1 or duration.needs_unit for duration in durations):
             findings.warn_of_unclear_unit(terms)
             return terms, UNKNOWN
         if has_plain_number or units != {1, SECOND}:
@@ -59,7 +59,7 @@ def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
     if units == {SECOND} and powers == {1}:
         findings.add_constants([term.expr for term in terms])
     if len(units) == 1:
-        return terms, replace(lengths[0], unit=units.pop(), is_duration=False)
+        return terms, replace(durations[0], unit=units.pop(), is_duration=False)
     if not kinds:
         return terms, CONSTANT
     if len(kinds) > 1 or units:
@@ -88,30 +88,30 @@ def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
     return False
 
 
-def add_to_time(call: Call, a: Term, b: Term) -> Term:
+def add_to_time(call: Call, left: Term, right: Term) -> Term:
     """Converts units in timestamp arithmetic. The result is seconds or a shifted timestamp."""
-    time, other = (a, b) if a.kind is Kind.TIME else (b, a)
-    unchanged = with_args(call, [a, b])
-    if call.op == "sub" and (other.kind is Kind.TIME or time is b):
-        return Term(unchanged, SECONDS)
-    if other.kind is Kind.PENDING:
-        return Term(unchanged, SECONDS if call.op == "sub" else PENDING)
-    if other.kind is not Kind.LENGTH:
-        return Term(unchanged, TIME)  # type checking rejects it
-    if other.quantity.unit not in (1, SECOND):
-        raise unit_mismatch([other])
-    length = other.expr.value if isinstance(other.expr, DurationLit) else None
-    if isinstance(length, int | float) and abs(length * other.quantity.unit) > CALENDAR:
+    time_term, other_term = (left, right) if left.kind is Kind.TIME else (right, left)
+    unconverted_call = with_args(call, [left, right])
+    if call.op == "sub" and (other_term.kind is Kind.TIME or time_term is right):
+        return Term(unconverted_call, SECONDS)
+    if other_term.kind is Kind.PENDING:
+        return Term(unconverted_call, SECONDS if call.op == "sub" else PENDING)
+    if other_term.kind is not Kind.LENGTH:
+        return Term(unconverted_call, TIME)  # type checking rejects it
+    if other_term.quantity.unit not in (1, SECOND):
+        raise unit_mismatch([other_term])
+    duration = other_term.expr.value if isinstance(other_term.expr, DurationLit) else None
+    if isinstance(duration, int | float) and abs(duration * other_term.quantity.unit) > CALENDAR:
         raise DefinitionError(
             "the shifted timestamp would be outside the years 1 to 9999",
             "Use a shorter duration. days() takes a number of days, as in days(7).",
         )
-    shifted_time = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))
+    shifted_time = Call(call.op, (time_term.expr.cast(int), _whole_microseconds(other_term)))
     return Term(shifted_time.cast("time"), TIME)
 
 
-def _whole_microseconds(length: Term) -> Expr:
-    expr, unit = length.expr, length.quantity.unit
+def _whole_microseconds(duration: Term) -> Expr:
+    expr, unit = duration.expr, duration.quantity.unit
     if isinstance(expr, Lit) and expr.dtype == "int" and unit == 1:
         return expr
     if unit != 1:

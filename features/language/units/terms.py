@@ -37,8 +37,8 @@ def constant_value(expr: Expr) -> float | None:
 def with_args(call: Call, terms: Sequence[Term]) -> Call:
     """Returns a copy of a call with new arguments, or the original if they are unchanged."""
     args = tuple(term.expr for term in terms)
-    is_same = all(new is old for new, old in zip(args, call.args, strict=True))
-    return call if is_same else Call(call.op, args, call.params)
+    is_unchanged = all(new is old for new, old in zip(args, call.args, strict=True))
+    return call if is_unchanged else Call(call.op, args, call.params)
 
 
 def in_seconds(term: Term) -> Term:

@@ -29,16 +29,16 @@ def edit_avro(file: InputFile, edits: Edits) -> bytes:
         content = stream.read()
     with AvroFile[Any](file) as avro:
         decoder, codec = avro.decoder, avro.header.compression_codec()
-        encoder, out = _encoder(content[: decoder.tell()])
+        encoder, buffer = _encoder(content[: decoder.tell()])
         struct = avro.schema.as_struct()
         while decoder.tell() < len(content):
             count, block = decoder.read_int(), decoder.read_bytes()
             records = codec.decompress(block) if codec else block
-            changed = _BlockEditor(records, edits).changed(count, struct, avro.reader)
+            new_records = _BlockEditor(records, edits).changed(count, struct, avro.reader)
             encoder.write_int(count)
-            encoder.write_bytes(codec.compress(changed)[0] if codec else changed)
+            encoder.write_bytes(codec.compress(new_records)[0] if codec else new_records)
             encoder.write(decoder.read(SYNC_SIZE))
-    return out.getvalue()
+    return buffer.getvalue()
 
 
 class _BlockEditor:
@@ -59,13 +59,13 @@ class _BlockEditor:
         return self._out.getvalue()
 
     def _edit_struct(self, struct: StructType, reader: StructReader) -> None:
-        for field, (_, inner) in zip(struct.fields, reader.field_readers, strict=True):
+        for field, (_, field_reader) in zip(struct.fields, reader.field_readers, strict=True):
             if field.field_id in self._edits:
-                self._edit(inner, self._edits[field.field_id])
-            elif isinstance(inner, StructReader):
-                self._edit_struct(field.field_type, inner)
+                self._edit(field_reader, self._edits[field.field_id])
+            elif isinstance(field_reader, StructReader):
+                self._edit_struct(field.field_type, field_reader)
             else:
-                inner.read(self._decoder)
+                field_reader.read(self._decoder)
 
     def _edit(self, reader: Any, edit: Callable[[Any], Any]) -> None:
         self._copy(self._decoder.tell())
@@ -80,6 +80,6 @@ class _BlockEditor:
 
 
 def _encoder(prefix: bytes) -> tuple[BinaryEncoder, io.BytesIO]:
-    out = io.BytesIO()
-    out.write(prefix)
-    return BinaryEncoder(out), out
+    buffer = io.BytesIO()
+    buffer.write(prefix)
+    return BinaryEncoder(buffer), buffer

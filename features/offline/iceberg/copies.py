@@ -36,20 +36,20 @@ class ManifestCopies:
     def _copy_location(self, file: str) -> str:
         return f"{self.location}/metadata/{file.rpartition('/')[2]}"
 
-    def write(self, snapshots: Iterable[Snapshot], latest: Snapshot | None = None) -> None:
-        """Copies the snapshots' manifests, except those already copied for ``latest``."""
-        copies: set[str] = set()
-        if latest:
+    def write(self, snapshots: Iterable[Snapshot], last_snapshot: Snapshot | None = None) -> None:
+        """Copies the snapshots' manifests, except those already copied for ``last_snapshot``."""
+        copied_paths: set[str] = set()
+        if last_snapshot:
             with suppress(FileNotFoundError):  # another tool may have removed it
-                manifests = read_manifest_list(self._io.new_input(latest.manifest_list))
-                copies = {manifest.manifest_path for manifest in manifests}
+                manifests = read_manifest_list(self._io.new_input(last_snapshot.manifest_list))
+                copied_paths = {manifest.manifest_path for manifest in manifests}
 
         def copy_manifest(manifest: str) -> str:
             target = self._copy_location(manifest)
-            if target not in copies:
+            if target not in copied_paths:
                 with self._io.new_input(manifest).open() as file:
                     self._write(target, bytes(file.read()))
-                copies.add(target)
+                copied_paths.add(target)
             return target
 
         for snapshot in snapshots:
@@ -70,10 +70,10 @@ class ManifestCopies:
             if location.endswith(".avro")
         }
 
-    def remove(self, files: Iterable[str], needed: Iterable[str]) -> None:
-        """Deletes manifest copies whose original is not in ``needed``, including orphans.
+    def remove(self, files: Iterable[str], live_files: Iterable[str]) -> None:
+        """Deletes manifest copies whose original is not in ``live_files``, including orphans.
 
-        Callers must list ``files`` before computing ``needed``, so that copies for a concurrently
-        committed snapshot are not deleted.
+        Callers must list ``files`` before computing ``live_files``, so that copies for a
+        concurrently committed snapshot are not deleted.
         """
-        remove(set(files) - {self._copy_location(location) for location in needed})
+        remove(set(files) - {self._copy_location(location) for location in live_files})

@@ -22,8 +22,8 @@ def check_readable(io: FileIO, locations: Iterable[str]) -> None:
         except (pa.ArrowInvalid, OSError) as error:
             # Arrow raises a plain OSError without an errno for a page that it cannot decode.
             # An object storage outage raises the same error.
-            is_page = type(error) is OSError and not error.errno and is_local(location)
-            if isinstance(error, OSError) and not is_page:
+            is_corrupt_page = type(error) is OSError and not error.errno and is_local(location)
+            if isinstance(error, OSError) and not is_corrupt_page:
                 return
-            what = f"{location.removeprefix('file://')} is damaged: {error}"
-            raise DamagedData(what, "Restore this file from a backup.") from error
+            message = f"{location.removeprefix('file://')} is damaged: {error}"
+            raise DamagedData(message, "Restore this file from a backup.") from error

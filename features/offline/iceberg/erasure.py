@@ -75,33 +75,35 @@ class Erasure:
                 self._replaced[path] = self._rewrite_data_file(read(files[path], None), mask)
             table = self._rewrite_metadata()
         self._report("sweep")
-        removed = _remove_orphan_files(table)
-        return EraseResult(rows, len(files), len(removed), sum(removed))
+        removed_sizes = _remove_orphan_files(table)
+        return EraseResult(rows, len(files), len(removed_sizes), sum(removed_sizes))
 
     def _entries(self) -> Iterable[ManifestEntry]:
         """Yields the manifest entries of all snapshots, possibly with duplicates."""
-        seen: set[str] = set()
+        seen_paths: set[str] = set()
         for snapshot in self._table.snapshots():
             for manifest in snapshot.manifests(self._table.io):
-                if manifest.manifest_path not in seen:
-                    seen.add(manifest.manifest_path)
+                if manifest.manifest_path not in seen_paths:
+                    seen_paths.add(manifest.manifest_path)
                     yield from manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
 
     def _rewrite_data_file(self, rows: pa.Table, mask: Any) -> list[DataFile]:
-        remaining = rows.filter(pc.invert(mask))
-        if not remaining.num_rows:
+        remaining_rows = rows.filter(pc.invert(mask))
+        if not remaining_rows.num_rows:
             return []
         table = self._table
         return list(
-            _dataframe_to_data_files(table.metadata, remaining, table.io, self._id, self._numbers)
+            _dataframe_to_data_files(
+                table.metadata, remaining_rows, table.io, self._id, self._numbers
+            )
         )
 
     def _rewrite_metadata(self) -> Table:
         """Writes new manifests and metadata, and points the catalog to them."""
-        old: TableMetadata = self._table.metadata
-        snapshots = [self._rewrite_snapshot(snapshot) for snapshot in old.snapshots]
-        new = old.model_copy(update={"snapshots": snapshots, "metadata_log": []})
-        return self._heads.replace(self._table, new, self._before_commit)
+        old_metadata: TableMetadata = self._table.metadata
+        snapshots = [self._rewrite_snapshot(snapshot) for snapshot in old_metadata.snapshots]
+        new_metadata = old_metadata.model_copy(update={"snapshots": snapshots, "metadata_log": []})
+        return self._heads.replace(self._table, new_metadata, self._before_commit)
 
     def _before_commit(self, location: str) -> None:
         sync([*files_written_by(self._table.location(), self._id), location])
@@ -148,7 +150,7 @@ class Erasure:
     def _write_manifest(
         self, manifest: ManifestFile, entries: Sequence[ManifestEntry]
     ) -> ManifestFile | None:
-        new_entries = [new for entry in entries for new in self._rewrite_entry(entry)]
+        new_entries = [new_entry for entry in entries for new_entry in self._rewrite_entry(entry)]
         if not new_entries:
             return None
         table = self._table
@@ -189,13 +191,13 @@ class Erasure:
         if summary is None:
             return None
         entries = [e for m in manifests for e in m.fetch_manifest_entry(self._table.io)]
-        added = [
+        added_files = [
             entry.data_file
             for entry in entries
             if entry.status == ManifestEntryStatus.ADDED
             and entry.snapshot_id == snapshot.snapshot_id
         ]
-        counts = _counts("added", added) | _counts("total", [e.data_file for e in entries])
+        counts = _counts("added", added_files) | _counts("total", [e.data_file for e in entries])
         properties = dict(summary.additional_properties)
         properties |= {name: count for name, count in counts.items() if name in properties}
         return Summary(operation=summary.operation, **properties)
@@ -204,8 +206,8 @@ class Erasure:
 def _remove_orphan_files(table: Table) -> list[int]:
     """Deletes a table's unreferenced files and returns their sizes."""
     copies = ManifestCopies(table.io, table.location())
-    copied, referenced_files = copies.files(), ReferencedFiles(table.io)(table)
-    copies.remove(copied, referenced_files)
+    copied_files, referenced_files = copies.files(), ReferencedFiles(table.io)(table)
+    copies.remove(copied_files, referenced_files)
     orphans = {
         location: file.size
         for location, file in list_files_recursively(table.location()).items()

@@ -39,8 +39,8 @@ class LakeIO(PyArrowFileIO):  # type: ignore[misc]
 
 def list_files_recursively(folder: str) -> dict[str, FileInfo]:
     """Lists files recursively, keyed by location. Concurrently deleted files may be missing."""
-    files, path = file_system(folder)
-    infos = files.get_file_info(FileSelector(path, allow_not_found=True, recursive=True))
+    filesystem, path = file_system(folder)
+    infos = filesystem.get_file_info(FileSelector(path, allow_not_found=True, recursive=True))
     return {folder + info.path[len(path) :]: info for info in infos if info.type == FileType.File}
 
 
@@ -96,30 +96,32 @@ _STORAGE_HINT = "Check storage.url, the credentials and the network, and try aga
 
 
 @contextmanager
-def translate_storage_errors(what: str) -> Iterator[None]:
-    """Converts storage errors to Tondo errors. ``what`` names the data being accessed."""
+def translate_storage_errors(subject: str) -> Iterator[None]:
+    """Converts storage errors to Tondo errors. ``subject`` names the data being accessed."""
     try:
         yield
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise _disk_full_error(what) from error
+            raise _disk_full_error(subject) from error
         raise Unavailable(
-            f"{what}: {error}", _DISK_HINT if error.errno else _STORAGE_HINT
+            f"{subject}: {error}", _DISK_HINT if error.errno else _STORAGE_HINT
         ) from error
     except CommitFailedException as error:
-        raise Conflict(f"{what}: too many commit conflicts", "Use one writer per table.") from error
+        raise Conflict(
+            f"{subject}: too many commit conflicts", "Use one writer per table."
+        ) from error
     except Exception as error:
         cause = database_error(error)
         if cause is None:
             raise
         if "full" in str(cause):
-            raise _disk_full_error(what) from error
+            raise _disk_full_error(subject) from error
         raise Unavailable(f"lake catalog operation failed: {cause}", "Try again.") from error
 
 
-def _disk_full_error(what: str) -> Unavailable:
+def _disk_full_error(subject: str) -> Unavailable:
     return Unavailable(
-        f"no space left on the disk while writing {what}; nothing was added",
+        f"no space left on the disk while writing {subject}; nothing was added",
         "Free some space, or set TONDO_HOME to a folder on a larger disk, and try again.",
     )
 

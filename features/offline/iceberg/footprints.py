@@ -31,8 +31,10 @@ def read_footprint(content: bytes, version: str, previous: Footprint) -> Footpri
     entries = data.get("snapshots") or []
     if not entries:
         return replace(previous, version=version)
-    new = [snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries]
-    snapshots = new if previous.last is None else [previous.last, *new]
+    new_snapshots = [
+        snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries
+    ]
+    snapshots = new_snapshots if previous.last is None else [previous.last, *new_snapshots]
     history = History.of("", snapshots, parse_expired_snapshots(data.get("properties", {})))
     text = b"," * bool(length) + orjson.dumps(entries)[1:-1]
     cursor = (length + len(text), zlib.crc32(text, checksum))

@@ -76,7 +76,7 @@ class MetadataStore:
     def commit(
         self,
         table: Table,
-        new: TableMetadata,
+        new_metadata: TableMetadata,
         before_commit: Callable[[str], None] = lambda _: None,
     ) -> None:
         """Commits new table metadata, retaining recent versions for concurrent readers."""
@@ -84,10 +84,10 @@ class MetadataStore:
         previous_entry = MetadataLogEntry(
             metadata_file=table.metadata_location, timestamp_ms=updated_ms
         )
-        log = [*new.metadata_log, previous_entry]
+        log = [*new_metadata.metadata_log, previous_entry]
         self.replace(
             table,
-            new.model_copy(update={"metadata_log": log[-MAX_PREVIOUS_VERSIONS:]}),
+            new_metadata.model_copy(update={"metadata_log": log[-MAX_PREVIOUS_VERSIONS:]}),
             before_commit,
         )
         with suppress(OSError):  # a later sweep removes them
@@ -105,16 +105,16 @@ class MetadataStore:
         location = f"{table.location()}/metadata/{version:05d}-{uuid.uuid4()}.metadata.json"
         now = max(table.metadata.last_updated_ms, time.time_ns() // 1_000_000)
         updated_metadata = new.model_copy(update={"last_updated_ms": now})
-        stored = StoredMetadata.of(updated_metadata, self.stored(table).lists)
+        stored_metadata = StoredMetadata.of(updated_metadata, self.stored(table).lists)
         with self._io.new_output(location).create(overwrite=True) as file:
-            for part in stored.content():
+            for part in stored_metadata.content():
                 file.write(part)
         ready(location)
         if not self._swap_location(table, location):
             remove([location])
             raise CommitFailedException(f"{table.name()} was updated by another process")
-        _cache_metadata(location, stored)
-        return self._table(table.name(), location, stored)
+        _cache_metadata(location, stored_metadata)
+        return self._table(table.name(), location, stored_metadata)
 
     def stored(self, table: Table) -> StoredMetadata:
         """Returns a table's parsed metadata file."""
@@ -139,17 +139,19 @@ class MetadataStore:
 
     def _read(self, location: str) -> StoredMetadata:
         """Reads a metadata file. Files are immutable, so the latest one is cached."""
-        cached = _metadata_cache.get(_folder(location))
-        if cached and cached[0] == location:
-            return cached[1]
-        stored = StoredMetadata.parse(
-            self.content(location), cached[1].lists if cached else NO_LISTS
+        cache_entry = _metadata_cache.get(_folder(location))
+        if cache_entry and cache_entry[0] == location:
+            return cache_entry[1]
+        stored_metadata = StoredMetadata.parse(
+            self.content(location), cache_entry[1].lists if cache_entry else NO_LISTS
         )
-        _cache_metadata(location, stored)
-        return stored
+        _cache_metadata(location, stored_metadata)
+        return stored_metadata
 
-    def _table(self, identifier: tuple[str, ...], location: str, stored: StoredMetadata) -> Table:
-        return Table(identifier, stored.metadata, location, self._io, self._catalog)
+    def _table(
+        self, identifier: tuple[str, ...], location: str, stored_metadata: StoredMetadata
+    ) -> Table:
+        return Table(identifier, stored_metadata.metadata, location, self._io, self._catalog)
 
 
 class MetadataTransaction(Transaction):  # type: ignore[misc]
@@ -172,10 +174,10 @@ class MetadataTransaction(Transaction):  # type: ignore[misc]
 
     def result(self) -> TableMetadata:
         """Returns the updated metadata, including older snapshots."""
-        before, new = self._table.metadata, self._changed
-        snapshots = [*before.snapshots, *new.snapshots[len(self._latest) :]]
-        log = [*before.snapshot_log, *new.snapshot_log]
-        return new.model_copy(update={"snapshots": snapshots, "snapshot_log": log})
+        old_metadata, new_metadata = self._table.metadata, self._changed
+        snapshots = [*old_metadata.snapshots, *new_metadata.snapshots[len(self._latest) :]]
+        log = [*old_metadata.snapshot_log, *new_metadata.snapshot_log]
+        return new_metadata.model_copy(update={"snapshots": snapshots, "snapshot_log": log})
 
     def _stage(
         self, updates: tuple[TableUpdate, ...], requirements: tuple[TableRequirement, ...] = ()
@@ -189,13 +191,13 @@ class MetadataTransaction(Transaction):  # type: ignore[misc]
 
 def current_snapshot_of(metadata: TableMetadata) -> Snapshot | None:
     """Returns the current snapshot, or None if the table has no snapshots."""
-    current = metadata.current_snapshot_id
-    return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current), None)
+    current_id = metadata.current_snapshot_id
+    return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current_id), None)
 
 
-def _cache_metadata(location: str, stored: StoredMetadata) -> None:
+def _cache_metadata(location: str, stored_metadata: StoredMetadata) -> None:
     _metadata_cache.pop(_folder(location), None)
-    _metadata_cache[_folder(location)] = location, stored
+    _metadata_cache[_folder(location)] = location, stored_metadata
     while len(_metadata_cache) > _MAX_CACHED_TABLES:
         with suppress(KeyError, RuntimeError):  # another thread does the same
             del _metadata_cache[next(iter(_metadata_cache))]

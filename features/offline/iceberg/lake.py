@@ -177,14 +177,14 @@ class IcebergLake:
 
     def _add_missing_columns(self, table: TableSpec) -> bool:
         """Adds missing columns to a table. Returns False if no columns were missing."""
-        current = self._table(table.name)
-        fields = spec_of(table.name, current).lacking(as_stored(table))
+        current_table = self._table(table.name)
+        fields = spec_of(table.name, current_table).lacking(as_stored(table))
         if len(fields):
-            change = MetadataTransaction(current)
-            with change.update_schema() as update:
+            transaction = MetadataTransaction(current_table)
+            with transaction.update_schema() as update:
                 update.union_by_name(iceberg_schema(TableSpec(table.name, fields)))
             with self.writing(table.name), suppress(CommitFailedException):
-                self._heads.commit(current, change.result())
+                self._heads.commit(current_table, transaction.result())
         return bool(len(fields))
 
     def append(
@@ -328,7 +328,7 @@ class IcebergLake:
     def _try_commit(
         self,
         name: str,
-        staged: Sequence[StagedFiles],
+        staged_files: Sequence[StagedFiles],
         digest: str,
         summary: Mapping[str, str],
         replaced_files: Sequence[DataFile],
@@ -346,7 +346,7 @@ class IcebergLake:
         ):
             for file in replaced_files:
                 snapshot.delete_data_file(file)
-            for file in itertools.chain.from_iterable(group.files for group in staged):
+            for file in itertools.chain.from_iterable(group.files for group in staged_files):
                 snapshot.append_data_file(file)
         try:
             self._heads.commit(table, transaction.result())
@@ -361,8 +361,8 @@ class IcebergLake:
 
     def discard(self, name: str, staged: Sequence[StagedFiles]) -> None:
         """Deletes staged files that were not committed."""
-        committed = {file.data.file_path for file in self.files(name)}
-        if not any(file.file_path in committed for group in staged for file in group.files):
+        committed_paths = {file.data.file_path for file in self.files(name)}
+        if not any(file.file_path in committed_paths for group in staged for file in group.files):
             _remove_staged_files(self._table(name), [group.write_id for group in staged])
 
     def scan(
@@ -385,18 +385,18 @@ class IcebergLake:
         check_operators(where)
         spec_of(name, table).checked([condition.column for condition in where])
         if snapshot is None:
-            latest = current_snapshot_of(table.metadata)
-            if latest is None:
+            latest_snapshot = current_snapshot_of(table.metadata)
+            if latest_snapshot is None:
                 return []
-            snapshot = latest.snapshot_id
+            snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise unknown_snapshot(name, snapshot)
         with translate_storage_errors(name):
             tasks = list(
                 table.scan(row_filter=pushdown_filter(where), snapshot_id=snapshot).plan_files()
             )
-        data = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
-        return [_lake_file(name, snapshot, file) for file in data]
+        data_files = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
+        return [_lake_file(name, snapshot, file) for file in data_files]
 
     def ranges(
         self, name: str, column: str, *, snapshot: int | None = None
@@ -422,16 +422,19 @@ class IcebergLake:
         for column in dict.fromkeys(columns):
             field = fields.get(column)
             # Statistics are kept for the elements of a list, not for the list.
-            leaf = field and getattr(field.field_type, "element_id", field.field_id)
-            for file in (each for each in files if each.value_counts):
-                values, nulls = file.value_counts.get(leaf), file.null_value_counts.get(leaf)
-                if values is None:
+            leaf_field_id = field and getattr(field.field_type, "element_id", field.field_id)
+            for file in (data_file for data_file in files if data_file.value_counts):
+                value_count, null_count = (
+                    file.value_counts.get(leaf_field_id),
+                    file.null_value_counts.get(leaf_field_id),
+                )
+                if value_count is None:
                     counts.add_absent(column, file.record_count)
-                elif values == nulls:
+                elif value_count == null_count:
                     counts.nulls[column] += file.record_count
                     counts.empty[column] += file.record_count
-                elif field and leaf == field.field_id:
-                    counts.nulls[column] += nulls or 0
+                elif field and leaf_field_id == field.field_id:
+                    counts.nulls[column] += null_count or 0
         return counts
 
     def spans(self, name: str, column: str) -> list[ColumnSpan]:
@@ -472,20 +475,20 @@ class IcebergLake:
     def describe(self, name: str) -> TableInfo:
         """Returns a table's schema, row count and current snapshot."""
         table = self._table(name)
-        latest = current_snapshot_of(table.metadata)
+        latest_snapshot = current_snapshot_of(table.metadata)
         spec = spec_of(name, table)
-        if latest is None:
+        if latest_snapshot is None:
             return TableInfo(spec, 0, None)
-        summary = summary_of(latest)
+        summary = summary_of(latest_snapshot)
         rows = int(summary.get("total-records", 0))
         digests = self._heads.stored(table).digests
-        return TableInfo(spec, rows, latest.snapshot_id, digests, summary)
+        return TableInfo(spec, rows, latest_snapshot.snapshot_id, digests, summary)
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
         """Returns a snapshot's summary, falling back to the latest snapshot."""
         table = self._table(name)
-        state = table.snapshot_by_id(snapshot) or current_snapshot_of(table.metadata)
-        return {} if state is None else summary_of(state)
+        iceberg_snapshot = table.snapshot_by_id(snapshot) or current_snapshot_of(table.metadata)
+        return {} if iceberg_snapshot is None else summary_of(iceberg_snapshot)
 
     def publisher(self, catalog: str, prefix: str) -> Publisher:
         """Returns a publisher that registers the tables in an external catalog."""
@@ -530,17 +533,19 @@ def _ignore_step(step: str) -> None:
     return None
 
 
-def _lake_file(name: str, snapshot: int, data: DataFile) -> LakeFile:
-    bucket = data.partition[0] if len(data.partition) else None
-    return LakeFile(name, snapshot, bucket, data.record_count, data)
+def _lake_file(name: str, snapshot: int, data_file: DataFile) -> LakeFile:
+    bucket = data_file.partition[0] if len(data_file.partition) else None
+    return LakeFile(name, snapshot, bucket, data_file.record_count, data_file)
 
 
-def _bounds(data: DataFile, field: int) -> tuple[bytes | None, bytes | None]:
-    return (data.lower_bounds or {}).get(field), (data.upper_bounds or {}).get(field)
+def _bounds(data_file: DataFile, field_id: int) -> tuple[bytes | None, bytes | None]:
+    return (data_file.lower_bounds or {}).get(field_id), (data_file.upper_bounds or {}).get(
+        field_id
+    )
 
 
-def _range(data: DataFile, field: int) -> tuple[int, int]:
-    lower, upper = _bounds(data, field)
+def _range(data_file: DataFile, field_id: int) -> tuple[int, int]:
+    lower, upper = _bounds(data_file, field_id)
     if lower is None or upper is None:  # other engines may omit them
         return -(1 << 63), (1 << 63) - 1
     return int.from_bytes(lower, "little", signed=True), int.from_bytes(
@@ -563,15 +568,18 @@ def copy_lake(lake: IcebergLake, destination: LakeLocation, report: OnStep) -> N
         for name in lake.tables():
             report(name)
             folder = name.replace(".", "/")
-            files, source_folder = file_system(f"{lake.place.tables}/{folder}")
-            target_files, target_folder = file_system(f"{destination.tables}/{folder}")
+            source_fs, source_folder = file_system(f"{lake.place.tables}/{folder}")
+            target_fs, target_folder = file_system(f"{destination.tables}/{folder}")
             if is_local(destination.tables):
-                target_files.create_dir(target_folder)
-            copy_all(files, source_folder, target_files, target_folder)
-        with lake._catalog.engine.connect() as source, target._catalog.engine.begin() as copy:
+                target_fs.create_dir(target_folder)
+            copy_all(source_fs, source_folder, target_fs, target_folder)
+        with (
+            lake._catalog.engine.connect() as source_db,
+            target._catalog.engine.begin() as target_db,
+        ):
             for table in _CATALOG_TABLES:
-                rows = [dict(row) for row in source.execute(select(table)).mappings()]
-                copy.execute(delete(table))
+                rows = [dict(row) for row in source_db.execute(select(table)).mappings()]
+                target_db.execute(delete(table))
                 if rows:
-                    copy.execute(insert(table), rows)
+                    target_db.execute(insert(table), rows)
     IcebergLake(destination)  # finds that its tables have moved, and updates their paths

@@ -62,10 +62,10 @@ class TableLocks(ABC):
 
         If another process holds the lock, raises Conflict, or blocks if ``patient`` is true.
         """
-        conflict = "" if patient else f"another process is rewriting files in table {name}"
+        conflict_message = "" if patient else f"another process is rewriting files in table {name}"
         with (
             self.writing(name),
-            self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict),
+            self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict_message),
         ):
             yield
 
@@ -85,8 +85,10 @@ class TableLocks(ABC):
     def expiring(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
         """Yields the snapshots that have no reader, and blocks new readers until exit."""
         with self._acquire(f"{name}@letting-go", exclusive=True):
-            by_lock_name = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
-            yield frozenset(by_lock_name[free] for free in self._find_unlocked(by_lock_name))
+            snapshot_by_lock = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
+            yield frozenset(
+                snapshot_by_lock[lock_name] for lock_name in self._find_unlocked(snapshot_by_lock)
+            )
 
 
 class FileLocks(TableLocks):
@@ -134,23 +136,27 @@ class DatabaseLocks(TableLocks):
 
     @contextmanager
     def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
-        kind = f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if exclusive else '_shared'}"
+        lock_function = (
+            f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if exclusive else '_shared'}"
+        )
         with self._transaction() as connection:
             connection.execute(text(_SESSION_SETTINGS))
-            is_free = connection.execute(select(getattr(func, kind)(_lock_id(name)))).scalar()
-            if is_free is False:
+            is_acquired = connection.execute(
+                select(getattr(func, lock_function)(_lock_id(name)))
+            ).scalar()
+            if is_acquired is False:
                 raise _conflict(conflict)
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
-        lock_ids = {_lock_id(name): name for name in names}
+        name_by_lock_id = {_lock_id(name): name for name in names}
         query = text(
             "SELECT number FROM unnest(CAST(:numbers AS bigint[])) AS number WHERE CASE"
             " WHEN pg_try_advisory_lock(number) THEN pg_advisory_unlock(number) ELSE false END"
         )
         with self._transaction() as connection:
-            free = connection.execute(query, {"numbers": list(lock_ids)}).scalars()
-            return {lock_ids[lock_id] for lock_id in free}
+            unlocked_ids = connection.execute(query, {"numbers": list(name_by_lock_id)}).scalars()
+            return {name_by_lock_id[lock_id] for lock_id in unlocked_ids}
 
     @contextmanager
     def _transaction(self) -> Iterator[Connection]:
@@ -167,5 +173,5 @@ def _lock_id(name: str) -> int:
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big", signed=True)
 
 
-def _conflict(what: str) -> Conflict:
-    return Conflict(what, "Try again when that operation has finished.")
+def _conflict(message: str) -> Conflict:
+    return Conflict(message, "Try again when that operation has finished.")

@@ -47,8 +47,8 @@ class SerializedList:
         """Returns a copy of this list with ``items`` appended."""
         summaries = (summary_of(item) for item in items if isinstance(item, IcebergSnapshot))
         digests = {digest for summary in summaries for digest in digests_of(summary)}
-        whole = b",".join(filter(None, [self.text, text]))
-        return SerializedList([*self.items, *items], whole, self.digests | digests)
+        combined_json = b",".join(filter(None, [self.text, text]))
+        return SerializedList([*self.items, *items], combined_json, self.digests | digests)
 
 
 SerializedLists: TypeAlias = Mapping[str, SerializedList]
@@ -63,13 +63,13 @@ class StoredMetadata:
     lists: SerializedLists
 
     @classmethod
-    def parse(cls, content: bytes, earlier: SerializedLists) -> StoredMetadata:
-        """Parses a metadata file, reusing the ``earlier`` lists from a previous file."""
+    def parse(cls, content: bytes, cached_lists: SerializedLists) -> StoredMetadata:
+        """Parses a metadata file, reusing ``cached_lists`` from a previous file."""
         prefixes = {}
-        for name, cached in earlier.items():
-            head, opening, tail = content.partition(_list_prefix(name) + cached.text)
-            if opening:
-                prefixes[name] = cached
+        for name, cached_list in cached_lists.items():
+            head, matched_prefix, tail = content.partition(_list_prefix(name) + cached_list.text)
+            if matched_prefix:
+                prefixes[name] = cached_list
                 content = head + _list_prefix(name) + tail.removeprefix(b",")
         data = orjson.loads(content)
         metadata = TableMetadataUtil.parse_obj(data)
@@ -79,7 +79,9 @@ class StoredMetadata:
             )
             for name, attribute in _GROWING_LISTS.items()
         }
-        full_lists = {_GROWING_LISTS[name]: cached.items for name, cached in lists.items()}
+        full_lists = {
+            _GROWING_LISTS[name]: cached_list.items for name, cached_list in lists.items()
+        }
         return cls(metadata.model_copy(update=full_lists), lists)
 
     @classmethod
@@ -89,12 +91,14 @@ class StoredMetadata:
 
     def content(self) -> Iterator[bytes]:
         """Yields the serialized metadata file in chunks."""
-        empty = self.metadata.model_copy(update={name: [] for name in _GROWING_LISTS.values()})
-        rest = empty.model_dump_json().encode()
-        for name in sorted(self.lists, key=lambda name: rest.index(_list_prefix(name))):
-            before, opening, rest = rest.partition(_list_prefix(name))
-            yield from (before, opening, self.lists[name].text)
-        yield rest
+        base_metadata = self.metadata.model_copy(
+            update={name: [] for name in _GROWING_LISTS.values()}
+        )
+        tail = base_metadata.model_dump_json().encode()
+        for name in sorted(self.lists, key=lambda name: tail.index(_list_prefix(name))):
+            head, list_prefix, tail = tail.partition(_list_prefix(name))
+            yield from (head, list_prefix, self.lists[name].text)
+        yield tail
 
     @cached_property
     def digests(self) -> frozenset[str]:
@@ -108,14 +112,19 @@ class StoredMetadata:
 
 
 def _extend_lists(
-    metadata: TableMetadata, earlier: SerializedLists
+    metadata: TableMetadata, cached_lists: SerializedLists
 ) -> Iterator[tuple[str, SerializedList]]:
     for name, attribute in _GROWING_LISTS.items():
-        items, prefix = getattr(metadata, attribute), earlier[name]
+        items, prefix = getattr(metadata, attribute), cached_lists[name]
         if items[: len(prefix.items)] != prefix.items:
             prefix = NO_LISTS[name]
-        new = items[len(prefix.items) :]
-        yield name, prefix.extend(new, b",".join(item.model_dump_json().encode() for item in new))
+        new_items = items[len(prefix.items) :]
+        yield (
+            name,
+            prefix.extend(
+                new_items, b",".join(item.model_dump_json().encode() for item in new_items)
+            ),
+        )
 
 
 def _list_prefix(name: str) -> bytes:
@@ -152,11 +161,11 @@ def history_of(metadata: TableMetadata) -> History:
 
 
 def snapshot_of(
-    id: int, timestamp_ms: int, summary: Mapping[str, str], tags: Iterable[str] = ()
+    snapshot_id: int, timestamp_ms: int, summary: Mapping[str, str], tags: Iterable[str] = ()
 ) -> Snapshot:
     """Builds a ``Snapshot`` from the fields of an Iceberg snapshot."""
     return Snapshot(
-        id=id,
+        id=snapshot_id,
         at=int(summary.get(COMMIT_TIME_KEY, timestamp_ms * 1_000)),
         rows=int(summary.get("total-records", 0)),
         kind=summary.get(COMMIT_KIND_KEY, "append"),
@@ -181,12 +190,16 @@ def parse_expired_snapshots(properties: Mapping[str, str]) -> ExpiredSnapshots:
     if text is None:
         return ExpiredSnapshots()
     data = orjson.loads(text)
-    until = {int(id): end for id, end in data["until"].items()}
-    return ExpiredSnapshots(data["begun"], until, frozenset(data["digests"]))
+    end_times = {int(snapshot_id): end for snapshot_id, end in data["until"].items()}
+    return ExpiredSnapshots(data["begun"], end_times, frozenset(data["digests"]))
 
 
-def serialize_expired_snapshots(past: ExpiredSnapshots) -> str:
+def serialize_expired_snapshots(expired_snapshots: ExpiredSnapshots) -> str:
     """Serializes the record of expired snapshots as a table property."""
-    until = {str(id): end for id, end in past.until.items()}
-    data = {"begun": past.begun, "until": until, "digests": sorted(past.digests)}
+    end_times = {str(snapshot_id): end for snapshot_id, end in expired_snapshots.until.items()}
+    data = {
+        "begun": expired_snapshots.begun,
+        "until": end_times,
+        "digests": sorted(expired_snapshots.digests),
+    }
     return orjson.dumps(data).decode()

@@ -80,21 +80,23 @@ class Publisher:
         """
         locations = self._heads.locations()
         self.problems = {name: e for name, e in self.problems.items() if name in locations}
-        changed = [name for name, path in locations.items() if self._published.get(name) != path]
-        if not changed:
+        changed_tables = [
+            name for name, path in locations.items() if self._published.get(name) != path
+        ]
+        if not changed_tables:
             return []
         try:
             with _translate_errors(f"catalog {self._catalog} is not responding"):
                 catalog = open_named_catalog(self._catalog)
         except FeatureError as error:
-            self.problems |= dict.fromkeys(changed, error)
+            self.problems |= dict.fromkeys(changed_tables, error)
             return []
-        updated, consecutive_failures = list[str](), 0
+        updated_tables, consecutive_failures = list[str](), 0
         # Tables that failed before come last, so that they cannot keep others waiting.
-        for name in sorted(changed, key=lambda table: (table in self.problems, table)):
+        for name in sorted(changed_tables, key=lambda table: (table in self.problems, table)):
             try:
                 if self._publish(name, catalog):
-                    updated.append(name)
+                    updated_tables.append(name)
                 self._published[name] = locations[name]
                 self.problems.pop(name, None)
                 consecutive_failures = 0
@@ -105,7 +107,7 @@ class Publisher:
                 )
                 if consecutive_failures == _MAX_FAILURES:
                     break
-        return updated
+        return updated_tables
 
     def _publish(self, name: str, catalog: Catalog) -> bool:
         public_name = self.name(name)
@@ -117,7 +119,7 @@ class Publisher:
 
 
 @contextmanager
-def _translate_errors(what: str) -> Iterator[None]:
+def _translate_errors(context: str) -> Iterator[None]:
     """Converts catalog-specific exceptions to Unavailable."""
     try:
         yield
@@ -125,7 +127,7 @@ def _translate_errors(what: str) -> Iterator[None]:
         raise
     except Exception as error:
         reason = str(error).partition("\n")[0] or type(error).__name__
-        raise Unavailable(f"{what}: {reason}", HINT) from error
+        raise Unavailable(f"{context}: {reason}", HINT) from error
 
 
 def publish(table: Table, catalog: Catalog, name: str) -> bool:
@@ -134,32 +136,39 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
     Raises Conflict if the name is taken by an unrelated table.
     """
     copies = ManifestCopies(table.io, table.location())
-    new = _public_metadata(table.metadata, copies)
+    new_metadata = _public_metadata(table.metadata, copies)
     try:
-        published = catalog.load_table(name)
+        published_table = catalog.load_table(name)
     except NoSuchTableError:
         copies.write(
             _filter_by_id(
-                table.metadata.snapshots, {snapshot.snapshot_id for snapshot in new.snapshots}
+                table.metadata.snapshots,
+                {snapshot.snapshot_id for snapshot in new_metadata.snapshots},
             )
         )
-        _register(new, table.io, catalog, name)
+        _register(new_metadata, table.io, catalog, name)
         return True
-    if published.metadata.table_uuid != new.table_uuid:
-        what = f"the catalog already has another table named {name}"
-        raise Conflict(what, "Drop or rename that table, or change lake.catalog_prefix.")
-    changes = tuple(metadata_updates(published.metadata, new))
+    if published_table.metadata.table_uuid != new_metadata.table_uuid:
+        message = f"the catalog already has another table named {name}"
+        raise Conflict(message, "Drop or rename that table, or change lake.catalog_prefix.")
+    changes = tuple(metadata_updates(published_table.metadata, new_metadata))
     if changes:
-        lists = {snapshot.manifest_list for snapshot in published.snapshots()}
-        added = (each.snapshot for each in changes if isinstance(each, AddSnapshotUpdate))
+        manifest_lists = {snapshot.manifest_list for snapshot in published_table.snapshots()}
+        added_snapshots = (
+            change.snapshot for change in changes if isinstance(change, AddSnapshotUpdate)
+        )
         added_ids = {
-            snapshot.snapshot_id for snapshot in added if snapshot.manifest_list not in lists
+            snapshot.snapshot_id
+            for snapshot in added_snapshots
+            if snapshot.manifest_list not in manifest_lists
         }
-        latest = published.current_snapshot()
-        copies.write(_filter_by_id(table.metadata.snapshots, added_ids), latest)
-        current = latest.snapshot_id if latest else None
-        unchanged = AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=current)
-        catalog.commit_table(published, (AssertTableUUID(uuid=new.table_uuid), unchanged), changes)
+        current_snapshot = published_table.current_snapshot()
+        copies.write(_filter_by_id(table.metadata.snapshots, added_ids), current_snapshot)
+        current_id = current_snapshot.snapshot_id if current_snapshot else None
+        requirement = AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=current_id)
+        catalog.commit_table(
+            published_table, (AssertTableUUID(uuid=new_metadata.table_uuid), requirement), changes
+        )
     return bool(changes)
 
 
@@ -172,14 +181,17 @@ def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMe
     properties = {
         name: value for name, value in metadata.properties.items() if name != EXPIRED_SNAPSHOTS_KEY
     }
-    tagged = {ref.snapshot_id for ref in metadata.refs.values()}
-    older = (
+    tagged_ids = {ref.snapshot_id for ref in metadata.refs.values()}
+    older_snapshots = (
         snapshot
         for snapshot in metadata.snapshots[:-MAX_SNAPSHOTS]
-        if snapshot.snapshot_id in tagged
+        if snapshot.snapshot_id in tagged_ids
     )
-    latest = metadata.snapshots[-MAX_SNAPSHOTS:]
-    snapshots = [_mark_compaction(copies.snapshot(snapshot)) for snapshot in (*older, *latest)]
+    recent_snapshots = metadata.snapshots[-MAX_SNAPSHOTS:]
+    snapshots = [
+        _mark_compaction(copies.snapshot(snapshot))
+        for snapshot in (*older_snapshots, *recent_snapshots)
+    ]
     ids = {snapshot.snapshot_id for snapshot in snapshots}
     return metadata.model_copy(
         update={
@@ -220,17 +232,17 @@ def metadata_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUp
     """Yields the schema, snapshot and property updates that turn ``old`` into ``new``."""
     if old.location != new.location:
         yield SetLocationUpdate(location=new.location)
-    known_schemas = {schema.schema_id for schema in old.schemas}
-    yield from (AddSchemaUpdate(schema=s) for s in new.schemas if s.schema_id not in known_schemas)
+    old_schema_ids = {schema.schema_id for schema in old.schemas}
+    yield from (AddSchemaUpdate(schema=s) for s in new.schemas if s.schema_id not in old_schema_ids)
     if old.current_schema_id != new.current_schema_id:
         yield SetCurrentSchemaUpdate(schema_id=new.current_schema_id)
     yield from _snapshot_updates(old, new)
-    removed = list(old.properties.keys() - new.properties.keys())
-    if removed:
-        yield RemovePropertiesUpdate(removals=removed)
-    changed = dict(new.properties.items() - old.properties.items())
-    if changed:
-        yield SetPropertiesUpdate(updates=changed)
+    removed_keys = list(old.properties.keys() - new.properties.keys())
+    if removed_keys:
+        yield RemovePropertiesUpdate(removals=removed_keys)
+    changed_properties = dict(new.properties.items() - old.properties.items())
+    if changed_properties:
+        yield SetPropertiesUpdate(updates=changed_properties)
 
 
 def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
@@ -240,32 +252,39 @@ def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableU
     that has a snapshot with a higher one. The newest snapshot is therefore added, or re-added,
     last.
     """
-    contents = {snapshot.snapshot_id: _comparison_key(snapshot) for snapshot in new.snapshots}
-    retained = {
+    comparison_keys = {
+        snapshot.snapshot_id: _comparison_key(snapshot) for snapshot in new.snapshots
+    }
+    retained_ids = {
         snapshot.snapshot_id
         for snapshot in old.snapshots
-        if contents.get(snapshot.snapshot_id) == _comparison_key(snapshot)
+        if comparison_keys.get(snapshot.snapshot_id) == _comparison_key(snapshot)
     }
-    newest = max(new.snapshots, key=_sequence_number, default=None)
-    if newest and (
-        contents.keys() - retained or old.last_sequence_number < _sequence_number(newest)
+    newest_snapshot = max(new.snapshots, key=_sequence_number, default=None)
+    if newest_snapshot and (
+        comparison_keys.keys() - retained_ids
+        or old.last_sequence_number < _sequence_number(newest_snapshot)
     ):
-        retained.discard(newest.snapshot_id)
-    removed = [
-        snapshot.snapshot_id for snapshot in old.snapshots if snapshot.snapshot_id not in retained
+        retained_ids.discard(newest_snapshot.snapshot_id)
+    removed_ids = [
+        snapshot.snapshot_id
+        for snapshot in old.snapshots
+        if snapshot.snapshot_id not in retained_ids
     ]
-    if removed:
-        yield RemoveSnapshotsUpdate(snapshot_ids=removed)
-    last = old.last_sequence_number
+    if removed_ids:
+        yield RemoveSnapshotsUpdate(snapshot_ids=removed_ids)
+    last_sequence = old.last_sequence_number
     for snapshot in sorted(new.snapshots, key=_sequence_number):
-        if snapshot.snapshot_id not in retained:
+        if snapshot.snapshot_id not in retained_ids:
             # Only a snapshot without a parent may be older than the last one.
-            parent = snapshot.parent_snapshot_id if snapshot.sequence_number > last else None
-            yield AddSnapshotUpdate(
-                snapshot=snapshot.model_copy(update={"parent_snapshot_id": parent})
+            parent_id = (
+                snapshot.parent_snapshot_id if snapshot.sequence_number > last_sequence else None
             )
-            last = snapshot.sequence_number
-    refs = {name: ref for name, ref in old.refs.items() if ref.snapshot_id in retained}
+            yield AddSnapshotUpdate(
+                snapshot=snapshot.model_copy(update={"parent_snapshot_id": parent_id})
+            )
+            last_sequence = snapshot.sequence_number
+    refs = {name: ref for name, ref in old.refs.items() if ref.snapshot_id in retained_ids}
     yield from (RemoveSnapshotRefUpdate(ref_name=name) for name in refs.keys() - new.refs.keys())
     for name, ref in new.refs.items():
         if refs.get(name) != ref:

@@ -63,15 +63,15 @@ def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
     remove(
         list_files_recursively(f"{lake_location.tables}/{PUBLISHED_FOLDER}")
     )  # they are copied again
-    moves = {}
+    new_locations = {}
     for location in _metadata_locations(catalog):
         old_root = previous_location(lake_location, location)
         if old_root is not None:
             relocator = _Relocator(old_root, lake_location.tables)
-            moves[location] = relocator.location(location)
-            relocator.table(moves[location])
+            new_locations[location] = relocator.location(location)
+            relocator.table(new_locations[location])
     with catalog.begin() as connection:
-        for location, new_location in moves.items():
+        for location, new_location in new_locations.items():
             connection.execute(
                 update(IcebergTables)
                 .where(IcebergTables.metadata_location == location)
@@ -88,11 +88,11 @@ class _Relocator:
         self._io: FileIO = LakeIO()
         self._lengths: dict[str, int] = {}
 
-    def location(self, recorded: str) -> str:
+    def location(self, old_location: str) -> str:
         """Maps a recorded file location to the current one."""
-        if recorded.startswith(self._former) and not recorded.startswith(self._present):
-            return self._present + recorded.removeprefix(self._former)
-        return recorded
+        if old_location.startswith(self._former) and not old_location.startswith(self._present):
+            return self._present + old_location.removeprefix(self._former)
+        return old_location
 
     def _rewrite_json(self, data: Any) -> Any:
         """Recursively rewrites every location in JSON data."""
@@ -108,25 +108,28 @@ class _Relocator:
         for snapshot in metadata.get("snapshots", ()):
             self._rewrite_manifest_list(snapshot["manifest-list"])
         for entry in metadata.get("metadata-log", ()):
-            earlier = entry["metadata-file"]
-            if self._io.new_input(earlier).exists():
-                data = self._rewrite_json(orjson.loads(_read(earlier)))
-                _replace(earlier, orjson.dumps(data))
+            previous_file = entry["metadata-file"]
+            if self._io.new_input(previous_file).exists():
+                data = self._rewrite_json(orjson.loads(_read(previous_file)))
+                _replace(previous_file, orjson.dumps(data))
         _replace(location, orjson.dumps(metadata))
         sync([location])
 
     def _rewrite_manifest_list(self, location: str) -> None:
         """Updates the manifest paths and file sizes recorded in a manifest list."""
-        lengths: list[int] = []
+        manifest_sizes: list[int] = []
 
-        def manifest(recorded: str) -> str:
-            location = self.location(recorded)
+        def rewrite_manifest(old_value: str) -> str:
+            location = self.location(old_value)
             if location not in self._lengths:
                 self._lengths[location] = self._rewrite_avro(location, {FILE_PATH: self.location})
-            lengths.append(self._lengths[location])
+            manifest_sizes.append(self._lengths[location])
             return location
 
-        edits = {MANIFEST_PATH: manifest, MANIFEST_LENGTH: lambda recorded: lengths[-1]}
+        edits = {
+            MANIFEST_PATH: rewrite_manifest,
+            MANIFEST_LENGTH: lambda old_value: manifest_sizes[-1],
+        }
         self._rewrite_avro(location, edits)
 
     def _rewrite_avro(self, location: str, edits: Edits) -> int:
@@ -157,6 +160,6 @@ def _replace(location: str, content: bytes) -> None:
         replace_object(files, path, content)
         return
     file = Path(path)
-    with atomic_write(file, file.with_name(f".{file.name}")) as temporary:
-        temporary.write_bytes(content)
-        sync([str(temporary)])
+    with atomic_write(file, file.with_name(f".{file.name}")) as temp_path:
+        temp_path.write_bytes(content)
+        sync([str(temp_path)])

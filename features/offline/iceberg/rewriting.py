@@ -45,26 +45,28 @@ def replace_rows(
     summary: Mapping[str, str],
 ) -> ReplaceResult:
     """Replaces the rows that match ``where`` with ``data``, rewriting one file at a time."""
-    old: list[DataFile] = []
-    removed = 0
+    old_files: list[DataFile] = []
+    removed_count = 0
 
-    def rows() -> Iterator[pa.Table]:
-        nonlocal removed
+    def iter_new_rows() -> Iterator[pa.Table]:
+        nonlocal removed_count
         for file in lake.files(name, where=where):
-            before = lake.read(name, [file])
-            rest = exclude_rows(before, where)
-            if rest.num_rows < before.num_rows:
-                old.append(file.data)
-                removed += before.num_rows - rest.num_rows
-                yield rest
+            old_rows = lake.read(name, [file])
+            remaining_rows = exclude_rows(old_rows, where)
+            if remaining_rows.num_rows < old_rows.num_rows:
+                old_files.append(file.data)
+                removed_count += old_rows.num_rows - remaining_rows.num_rows
+                yield remaining_rows
         yield from [data] if isinstance(data, pa.Table) else data
 
-    staged = lake.stage(name, rows())
-    if not (old or staged.files):
+    staged_files = lake.stage(name, iter_new_rows())
+    if not (old_files or staged_files.files):
         return ReplaceResult(None, 0)
-    properties = {**summary, COMMIT_KIND_KEY: "replace", REMOVED_ROWS_KEY: str(removed)}
-    snapshot = lake.commit(name, [staged], digest=digest, summary=properties, instead_of=old)
-    return ReplaceResult(snapshot, removed)
+    properties = {**summary, COMMIT_KIND_KEY: "replace", REMOVED_ROWS_KEY: str(removed_count)}
+    snapshot = lake.commit(
+        name, [staged_files], digest=digest, summary=properties, instead_of=old_files
+    )
+    return ReplaceResult(snapshot, removed_count)
 
 
 def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionResult:
@@ -74,12 +76,12 @@ def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionRes
     if not groups:
         return CompactionResult()
     report("merge")
-    merged = (lake.read(name, [files[file.file_path] for file in group]) for group in groups)
-    staged = lake.stage(name, merged)
+    merged_tables = (lake.read(name, [files[file.file_path] for file in group]) for group in groups)
+    staged_files = lake.stage(name, merged_tables)
     report("exchange")
-    old = [*itertools.chain.from_iterable(groups)]
-    lake.commit(name, [staged], summary={COMMIT_KIND_KEY: COMPACT}, instead_of=old)
-    return CompactionResult(len(old), len(staged.files))
+    old_files = [*itertools.chain.from_iterable(groups)]
+    lake.commit(name, [staged_files], summary={COMMIT_KIND_KEY: COMPACT}, instead_of=old_files)
+    return CompactionResult(len(old_files), len(staged_files.files))
 
 
 def group_small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
@@ -90,22 +92,24 @@ def group_small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
     """
     groups = []
     for _, bucket in itertools.groupby(sorted(files, key=_bucket), key=_bucket):
-        small = sorted((f for f in bucket if f.file_size_in_bytes < TARGET_FILE_BYTES), key=_size)
-        while (count := _count_mergeable(small)) > 1:
-            groups.append(small[:count])
-            small = small[count:]
+        small_files = sorted(
+            (f for f in bucket if f.file_size_in_bytes < TARGET_FILE_BYTES), key=_size
+        )
+        while (count := _count_mergeable(small_files)) > 1:
+            groups.append(small_files[:count])
+            small_files = small_files[count:]
     return groups
 
 
 def _count_mergeable(files: Sequence[DataFile]) -> int:
     """Counts the files, smallest first, that are worth merging."""
-    mergeable_count = total = 0
+    mergeable_count = total_bytes = 0
     for count, file in enumerate(files, 1):
-        if total + _size(file) > TARGET_FILE_BYTES:
+        if total_bytes + _size(file) > TARGET_FILE_BYTES:
             break
-        if _size(file) <= _MAX_SIZE_RATIO * total:
+        if _size(file) <= _MAX_SIZE_RATIO * total_bytes:
             mergeable_count = count
-        total += _size(file)
+        total_bytes += _size(file)
     return mergeable_count
 
 

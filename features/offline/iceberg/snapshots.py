@@ -40,26 +40,29 @@ def expire(
 ) -> CleanupResult:
     """Sets a table's tags, expires snapshots that have no reader, and removes their files."""
     table = store.load(name)
-    known_files = ReferencedFiles(table.io)
+    collect_files = ReferencedFiles(table.io)
     # List the files first, so that the list has no file that is written later.
     files = list_files_recursively(table.location())
     copies = ManifestCopies(table.io, table.location())
-    copied = copies.files()
-    before = known_files(store.load(name))
+    copied_files = copies.files()
+    files_before = collect_files(store.load(name))
     expired_ids: frozenset[int] = frozenset()
     if plan:
         with locks.expiring(name, plan.gone) as expired_ids:
             _commit_expiration(store, name, plan, expired_ids, report)
     report("sweep")
-    needed = known_files(store.load(name))
-    copies.remove(copied, needed)
-    unneeded = {
+    live_files = collect_files(store.load(name))
+    copies.remove(copied_files, live_files)
+    unreferenced_files = {
         location: file.size
         for location, file in files.items()
-        if location not in needed and (location in before or file.mtime_ns // 1_000 < orphan_cutoff)
+        if location not in live_files
+        and (location in files_before or file.mtime_ns // 1_000 < orphan_cutoff)
     }
-    remove(unneeded)
-    return CleanupResult(len(expired_ids), len(unneeded), sum(unneeded.values()))
+    remove(unreferenced_files)
+    return CleanupResult(
+        len(expired_ids), len(unreferenced_files), sum(unreferenced_files.values())
+    )
 
 
 def _commit_expiration(
@@ -86,35 +89,39 @@ def _commit_expiration(
 
 
 def _drop_snapshots(
-    old: TableMetadata, plan: RetentionPlan, expired_ids: Collection[int]
+    metadata: TableMetadata, plan: RetentionPlan, expired_ids: Collection[int]
 ) -> TableMetadata:
-    ids = {snapshot.snapshot_id for snapshot in old.snapshots}
+    ids = {snapshot.snapshot_id for snapshot in metadata.snapshots}
     tags = {
-        tag: SnapshotRef(snapshot_id=id, snapshot_ref_type=SnapshotRefType.TAG)
-        for tag, id in plan.tags.items()
-        if id in ids
+        tag: SnapshotRef(snapshot_id=snapshot_id, snapshot_ref_type=SnapshotRefType.TAG)
+        for tag, snapshot_id in plan.tags.items()
+        if snapshot_id in ids
     }
-    refs = {tag: ref for tag, ref in old.refs.items() if tag not in plan.untag} | tags
-    past = expired_snapshots_of(old)
-    if expired := [entry for entry in old.snapshots if entry.snapshot_id in expired_ids]:
-        digests = (digest for entry in expired for digest in digests_of(summary_of(entry)))
-        past = past.after(history_of(old).snapshots, expired_ids, digests)
-    return old.model_copy(
+    refs = {tag: ref for tag, ref in metadata.refs.items() if tag not in plan.untag} | tags
+    expiry_record = expired_snapshots_of(metadata)
+    if expired_snapshots := [
+        entry for entry in metadata.snapshots if entry.snapshot_id in expired_ids
+    ]:
+        digests = (
+            digest for entry in expired_snapshots for digest in digests_of(summary_of(entry))
+        )
+        expiry_record = expiry_record.after(history_of(metadata).snapshots, expired_ids, digests)
+    return metadata.model_copy(
         update={
             "snapshots": [
                 entry.model_copy(update={"parent_snapshot_id": None})
                 if entry.parent_snapshot_id in expired_ids
                 else entry
-                for entry in old.snapshots
+                for entry in metadata.snapshots
                 if entry.snapshot_id not in expired_ids
             ],
             "snapshot_log": [
-                entry for entry in old.snapshot_log if entry.snapshot_id not in expired_ids
+                entry for entry in metadata.snapshot_log if entry.snapshot_id not in expired_ids
             ],
             "refs": refs,
             "properties": {
-                **old.properties,
-                EXPIRED_SNAPSHOTS_KEY: serialize_expired_snapshots(past),
+                **metadata.properties,
+                EXPIRED_SNAPSHOTS_KEY: serialize_expired_snapshots(expiry_record),
             },
         }
     )

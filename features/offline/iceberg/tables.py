@@ -74,20 +74,22 @@ def sort_order(table: TableSpec, schema: Schema) -> SortOrder:
     if not table.sort_by:
         return UNSORTED_SORT_ORDER
     columns = [schema.find_field(name).field_id for name in table.sort_by]
-    order = [SortField(source_id=column, transform=IdentityTransform()) for column in columns]
-    return SortOrder(*order)
+    sort_fields = [SortField(source_id=column, transform=IdentityTransform()) for column in columns]
+    return SortOrder(*sort_fields)
 
 
 def spec_of(name: str, table: Table) -> TableSpec:
     """Builds a ``TableSpec`` from an Iceberg table."""
     schema = table.schema()
-    order = tuple(str(schema.find_column_name(f.source_id)) for f in table.sort_order().fields)
-    arrow = _arrow_schema(schema)
+    sort_columns = tuple(
+        str(schema.find_column_name(f.source_id)) for f in table.sort_order().fields
+    )
+    arrow_schema = _arrow_schema(schema)
     for partition in table.spec().fields:
         if isinstance(partition.transform, BucketTransform):
             key = schema.find_column_name(partition.source_id)
-            return TableSpec(name, arrow, key, partition.transform.num_buckets, order)
-    return TableSpec(name, arrow, None, 0, order)
+            return TableSpec(name, arrow_schema, key, partition.transform.num_buckets, sort_columns)
+    return TableSpec(name, arrow_schema, None, 0, sort_columns)
 
 
 def as_stored(table: TableSpec) -> TableSpec:
@@ -100,17 +102,17 @@ def _arrow_schema(schema: Schema) -> pa.Schema:
     return pa.schema([pa.field(column.name, _normalize_type(column.type)) for column in columns])
 
 
-def _normalize_type(kind: pa.DataType) -> pa.DataType:
+def _normalize_type(arrow_type: pa.DataType) -> pa.DataType:
     """Normalizes a type to 32-bit offsets and Arrow's default list field names."""
-    if pa.types.is_large_string(kind):
+    if pa.types.is_large_string(arrow_type):
         return pa.string()
-    if pa.types.is_large_binary(kind):
+    if pa.types.is_large_binary(arrow_type):
         return pa.binary()
-    if pa.types.is_map(kind):
-        return pa.map_(_normalize_type(kind.key_type), _normalize_type(kind.item_type))
-    if pa.types.is_list(kind) or pa.types.is_large_list(kind):
-        return pa.list_(_normalize_type(kind.value_type))
-    return kind
+    if pa.types.is_map(arrow_type):
+        return pa.map_(_normalize_type(arrow_type.key_type), _normalize_type(arrow_type.item_type))
+    if pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
+        return pa.list_(_normalize_type(arrow_type.value_type))
+    return arrow_type
 
 
 def iceberg_bucket(values: pa.Array, buckets: int) -> pa.Array:
@@ -129,20 +131,20 @@ def split_by_bucket(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
         yield from [rows.sort_by(keys) if keys else rows] if rows.num_rows else []
         return
     column = rows.column(spec.bucket_by).combine_chunks()
-    bucket = pc.fill_null(iceberg_bucket(column, spec.buckets), -1)
+    bucket_ids = pc.fill_null(iceberg_bucket(column, spec.buckets), -1)
     names = ["__bucket", *spec.sort_by]
-    ordered = rows.select(spec.sort_by).add_column(0, "__bucket", bucket)
-    order = pc.sort_indices(ordered, sort_keys=[(name, "ascending") for name in names])
-    cuts = np.searchsorted(bucket.take(order).to_numpy(), np.arange(-1, spec.buckets + 1))
-    for start, end in itertools.pairwise(cuts.tolist()):
+    sort_columns = rows.select(spec.sort_by).add_column(0, "__bucket", bucket_ids)
+    order = pc.sort_indices(sort_columns, sort_keys=[(name, "ascending") for name in names])
+    boundaries = np.searchsorted(bucket_ids.take(order).to_numpy(), np.arange(-1, spec.buckets + 1))
+    for start, end in itertools.pairwise(boundaries.tolist()):
         if end > start:
             yield rows.take(order.slice(start, end - start))
 
 
-def pushdown_filter(where: Sequence[Condition]) -> BooleanExpression:
+def pushdown_filter(conditions: Sequence[Condition]) -> BooleanExpression:
     """Builds an Iceberg filter for pruning. Callers must still filter the rows they read."""
     expression: BooleanExpression = AlwaysTrue()
-    for condition in where:
+    for condition in conditions:
         value = condition.value
         is_nan = isinstance(value, float) and value != value
         if condition.operator in _PUSHDOWN_OPERATORS and not is_nan:
